@@ -11,6 +11,7 @@ import subprocess
 import sys
 import threading
 import time
+from concurrent.futures import Future
 from unittest import mock
 
 import pytest
@@ -18,12 +19,16 @@ import pytest
 import pytikv
 from pytikv._support import files
 from pytikv._support.daemon_threads import map_in_daemons
+from pytikv._support.signals import longest_block_s
+from pytikv.backup.job import Job
 from pytikv.cluster import ClusterError, LocalCluster
 from pytikv.errors import ConfigError, StorageError
+from pytikv.files.raw_export import exported_file
+from pytikv.model.formats.sources.folders import folder_files
 from pytikv.model.migrations.files import read_text
 from pytikv.observe import metrics
 from pytikv.observe.metrics.serving import MetricsServer
-from pytikv.rt import aio_timers, sockets
+from pytikv.rt import aio_timers, interruptible, sockets
 from pytikv.rt.aio import AioRuntime
 from pytikv.rt.clock import monotonic
 from pytikv.settings.url import parse_target
@@ -131,6 +136,27 @@ def test_a_file_is_replaced_after_its_reader_has_closed_it(tmp_path, monkeypatch
     assert old.read_bytes() == b"new"
 
 
+@windows_only
+@pytest.mark.parametrize("is_open", [True, False], ids=["open", "read-only"])
+def test_a_file_that_cannot_be_replaced_is_named_and_leaves_nothing(tmp_path, monkeypatch, is_open):
+    path = tmp_path / "out.csv"
+    path.write_bytes(b"old")
+    monkeypatch.setattr(files, "_REPLACE_PAUSES_S", ())
+    with path.open("rb") as reader:
+        if not is_open:
+            reader.close()
+            path.chmod(0o444)
+        with pytest.raises(PermissionError, match=r"has the file open, close it.*out\.csv'"), exported_file(path):
+            pass
+    assert os.listdir(tmp_path) == ["out.csv"]
+
+
+def test_the_files_of_a_folder_have_one_order_on_all_systems(tmp_path):
+    for name in ("a.csv", "B.csv", "c.csv"):
+        (tmp_path / name).write_bytes(b"id\n1\n")
+    assert [file.name for file in folder_files(tmp_path)] == ["B.csv", "a.csv", "c.csv"]
+
+
 def test_a_migration_keeps_its_digests_with_crlf(tmp_path):
     path = tmp_path / "0002_fill.py"
     [with_lf], [with_crlf] = (read_text(path, MIGRATION.replace("\n", end)).steps for end in ("\n", "\r\n"))
@@ -159,6 +185,14 @@ def test_arguments_and_pipes_carry_any_text(tmp_path):
             assert kv.get(b"*") == TEXT.encode()
         with pytikv.connect(server.url) as db, db.begin() as txn:
             assert txn.get(b"key") == TEXT.encode()
+
+
+@pytest.mark.long
+@pytest.mark.process
+def test_a_quoted_word_passes_through_the_shell():
+    word = r"embedded://C:\my data\shop?api_version=2&sync=true"
+    line = " ".join(map(files.shell_word, [sys.executable, "-c", "import sys; print(sys.argv[1:])", word]))
+    assert subprocess.check_output(line, shell=True, input="", text=True).strip() == str([word])
 
 
 @pytest.mark.long
@@ -270,6 +304,46 @@ def test_ctrl_c_ends_the_wait_for_threads():
         map_in_daemons(hang, [0], 1)
     assert ended_in_time == []
     is_interrupted.set()
+
+
+@pytest.mark.parametrize(
+    "wait",
+    [
+        pytest.param(lambda: interruptible.wait(threading.Event().wait, PATIENCE_S), id="event"),
+        pytest.param(lambda: interruptible.wait_for_all([Future()], PATIENCE_S), id="future"),
+        pytest.param(lambda: Job(1, 1, None).advance("raw", 1, PATIENCE_S), id="rate limit of a backup"),
+    ],
+)
+def test_ctrl_c_ends_a_wait_for_a_lock(wait, monkeypatch):
+    waits, block, timeouts = threading.Event(), threading.Condition.wait, []
+
+    def press() -> None:
+        waits.wait()
+        press_ctrl_c()
+
+    def note_and_block(condition: threading.Condition, timeout: float | None = None) -> bool:
+        if threading.current_thread() is threading.main_thread():
+            timeouts.append(timeout)
+            waits.set()
+        return block(condition, timeout)
+
+    thread = threading.Thread(target=press)
+    thread.start()
+    monkeypatch.setattr(threading.Condition, "wait", note_and_block)
+    with pytest.raises(KeyboardInterrupt):
+        wait()
+    thread.join()
+    assert max(timeouts) <= longest_block_s()
+
+
+def test_a_wait_in_slices_keeps_its_timeout_and_its_result(monkeypatch):
+    slices = []
+    monkeypatch.setattr(interruptible, "longest_block_s", lambda: 2)
+    monkeypatch.setattr(interruptible, "monotonic", lambda: sum(slices))
+    assert not interruptible.wait(lambda seconds: bool(slices.append(seconds)), 5)
+    assert slices == [2, 2, 1]
+    assert interruptible.wait(lambda seconds: slices.append(seconds) or len(slices) == 5)
+    assert slices[3:] == [2, 2]
 
 
 def test_large_values_pass_through_sockets_that_never_block(monkeypatch):

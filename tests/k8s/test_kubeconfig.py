@@ -13,6 +13,7 @@ import yaml
 from pytikv.errors import ConfigError
 from pytikv.k8s import kubeconfig
 from pytikv.k8s.kubeconfig import Access, find_access
+from tests.support.windows import posix_only
 
 
 def find_with(environment: dict[str, str], service_account: Path | None = None, **options: Any) -> Access:
@@ -59,6 +60,7 @@ def test_several_files_are_merged(tmp_path: Path) -> None:
     assert (access.server, access.token) == ("https://kube:6443", "first")
 
 
+@posix_only("Windows has no /dev/fd")
 def test_a_pipe_is_not_skipped(tmp_path: Path) -> None:
     other = write(tmp_path / "config")
     reading, writing = os.pipe()

@@ -64,7 +64,14 @@ if sys.platform == "win32":
                 time.sleep(pause_s)
             else:
                 return
-        source.replace(target)
+        try:
+            source.replace(target)
+        except PermissionError as error:
+            error.strerror = f"{error.strerror} (if another program has the file open, close it)"
+            raise
+
+    def copy_mode(source: Path, target: str) -> None:
+        """Give a file the POSIX permissions of another. Windows could only make it read-only, and so undeletable."""
 
     def has_own_mode(found: os.stat_result) -> bool:
         """Return True if a file has POSIX permissions and belongs to this user."""
@@ -73,6 +80,10 @@ if sys.platform == "win32":
     def path_in_url(text: str) -> str:
         """Return the local path for the decoded path of a URL, in which a slash may precede a drive letter."""
         return _SLASH_BEFORE_DRIVE.sub("", text)
+
+    def shell_word(text: str) -> str:
+        """Quote a path or a URL for a command that the user may paste. cmd knows no single quotes."""
+        return f'"{text}"'
 
     def use_portable_streams() -> None:
         """Make redirected standard streams behave as on POSIX: UTF-8, LF and BrokenPipeError.
@@ -100,6 +111,8 @@ if sys.platform == "win32":
 
 else:
     import fcntl
+    import shlex
+    import shutil
 
     def open_descriptor(path: str) -> int:
         return os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -119,11 +132,17 @@ else:
     def replace(source: Path, target: Path) -> None:
         source.replace(target)
 
+    def copy_mode(source: Path, target: str) -> None:
+        shutil.copymode(source, target)
+
     def has_own_mode(found: os.stat_result) -> bool:
         return found.st_uid == os.geteuid()
 
     def path_in_url(text: str) -> str:
         return text
+
+    def shell_word(text: str) -> str:
+        return shlex.quote(text)
 
     def use_portable_streams() -> None:
         pass

@@ -14,7 +14,6 @@ import gzip
 import io
 import json
 import os
-import shutil
 import sys
 import zipfile
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -22,6 +21,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, cast
 
 from pytikv._support.atomic_files import replace_atomically
+from pytikv._support.files import copy_mode
 from pytikv.errors import InvalidArgument
 from pytikv.files.csv_writer import CsvWriter
 from pytikv.files.escape import printable
@@ -165,7 +165,7 @@ def exported_file(path: Path) -> Iterator[BinaryIO]:
     with replace_atomically(Path(os.path.realpath(path)) if path.is_symlink() else path) as out:
         # There may be no such file yet, and some file systems have no permissions.
         with contextlib.suppress(OSError):
-            shutil.copymode(path, out.name)
+            copy_mode(path, out.name)
         if path.suffix.lower() != ".zip":
             yield out
             return

@@ -1,6 +1,8 @@
-"""An export whose class is refused leaves nothing that a later export could continue."""
+"""An export whose class is refused leaves nothing to continue. One whose target is refused says that it does."""
 
 import dataclasses
+import errno
+from pathlib import Path
 
 import pytest
 from sqlalchemy.orm import registry
@@ -40,3 +42,22 @@ def test_the_export_after_a_refused_one_has_the_newest_rows(db, tmp_path, name):
     with pytest.warns(UserWarning, match="ignores rules"):
         export(db.with_options(strict=False), refused, target)
     assert target.read_text().split() == ["id,customer", "1,7", "2,8"]
+
+
+def test_an_export_that_cannot_replace_its_target_says_that_the_rows_are_kept(db, tmp_path, monkeypatch):
+    orders, target = Table("order", PlainOrder, key="id"), tmp_path / "orders.csv"
+    orders.put(db, PlainOrder(1, 7))
+    replace = Path.replace
+
+    def refuse_target(source, path):
+        if path == target:
+            raise OSError(errno.EBUSY, "Device or resource busy", str(source))
+        return replace(source, path)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "replace", refuse_target)
+        with pytest.raises(OSError, match=r"busy; the exported rows are kept.*orders\.csv'"):
+            export(db, orders, target)
+    orders.put(db, PlainOrder(2, 8))
+    assert "continued an unfinished export" in export(db, orders, target).notes[0]
+    assert target.read_text().split() == ["id,customer", "1,7"]

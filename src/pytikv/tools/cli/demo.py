@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import importlib.util
-import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 from urllib.parse import quote
 
 import typer
 
+from pytikv._support.files import shell_word
 from pytikv.settings.disk_support import has_disk_support, require_disk_support
 from pytikv.tools.cli import output
 from pytikv.tools.cli.bench import PERCENTILES, print_latencies
@@ -176,7 +176,7 @@ def _run(url: str, plan: DemoPlan, keep_s: float, *, as_json: bool) -> tuple[Dem
             return report, None
         shown.stage(f"traffic for {keep_s:,.0f} s", None)
         if not url.startswith("embedded:"):
-            output.note(f"to see which tables are hot: pytikv heat --url {shlex.quote(url)}")
+            output.note(f"to see which tables are hot: pytikv heat --url {shell_word(url)}")
         with raw_client(url) as client, travellers(db, report.flights_by_carrier):
             traffic = Traffic(client, db, url=url)
             with contextlib.suppress(KeyboardInterrupt):
@@ -356,9 +356,8 @@ def _print_what_next(plan: DemoPlan, target: str) -> None:
         output.note("the store was temporary; to keep one and explore it: pytikv demo PATH")
         return
     output.note("the tables are still there; to explore them:")
-    output.note("  export PYTIKV_TABLES=pytikv.tools.demo.tables")
-    output.note(f"  export PYTIKV_URL={shlex.quote(target)}")
-    output.note("  pytikv table query flight carrier=UA day=2013-01-01 --limit 5")
+    options = f"--tables pytikv.tools.demo.tables --url {shell_word(target)}"
+    output.note(f"  pytikv table query flight carrier=UA day=2013-01-01 --limit 5 {options}")
 
 
 def _summary(report: DemoReport, target: str) -> str:

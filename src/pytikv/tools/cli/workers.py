@@ -78,7 +78,7 @@ def _dask_executor(address: str) -> Iterator[Executor]:
     try:
         import distributed  # type: ignore[import-not-found,unused-ignore]  # it is optional
     except ImportError:
-        raise Failure("--dask needs Dask", advice="pip install 'pytikv[dask]'", code=USAGE) from None
+        raise Failure("--dask needs Dask", advice='pip install "pytikv[dask]"', code=USAGE) from None
     try:
         client = distributed.Client(address, timeout=_CONNECT_S, set_as_default=False)  # type: ignore[no-untyped-call,unused-ignore]  # Dask has few types
     except (OSError, ValueError) as error:

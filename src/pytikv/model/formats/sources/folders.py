@@ -120,7 +120,8 @@ def _walk(folder: Path, seen: set[Path], skipped: list[Path]) -> Iterator[Path]:
                 f"{folder} is a table of {kind}, whose files also have deleted rows: "
                 "read it with a library for that format, and load its Arrow stream"
             )
-    for path in sorted(folder.iterdir()):
+    # Paths would be compared without their case on Windows, and the order decides which duplicate a load keeps.
+    for path in sorted(folder.iterdir(), key=lambda path: path.name):
         if not _is_marker(path.name):
             yield from _walk(path, seen, skipped) if path.is_dir() else (path,)
         elif not _BOOKKEEPING.fullmatch(path.name):

@@ -165,7 +165,12 @@ class FileExport:
             assert job.record.ts is not None
             await ledger.refuse_range_delete(job.record.ts)
             self._count(job.record.ts, parts)
-            self._report.files = self._publish(job.record.ts, sorted(parts, key=operator.attrgetter("start")))
+            try:
+                self._report.files = self._publish(job.record.ts, sorted(parts, key=operator.attrgetter("start")))
+            except OSError as error:
+                if error.strerror:
+                    error.strerror += _KEPT
+                raise
 
         def tell(tally: CallProgress) -> None:
             assert job.record.ts is not None
@@ -265,6 +270,7 @@ def _is_moved(file: Path, target: Path) -> bool:
 
 logger: Final = logging.getLogger("pytikv.export")
 
+_KEPT: Final = "; the exported rows are kept, and the next run of this export writes them without reading them again"
 _CONTINUED: Final = (
     "this run continued an unfinished export, so the rows are as they were when that one began: "
     "export again for the present rows"
