@@ -34,8 +34,7 @@ WINDOWS_TESTS := $(addprefix tests/,test_systems.py rt/test_readiness.py rt/test
                    embedded/test_embedded_txn.py::test_every_way_to_commit settings/test_url.py) \
                  $(foreach page,README.md docs/tutorial.md,'tests/project/docs/test_examples.py::test_python_examples[$(page)]') \
                  'tests/project/docs/test_examples.py::test_console_examples[docs/tutorial.md]'
-WINDOWS_VENV  := .cache/venv-windows
-WINDOWS       := $(WINDOWS_VENV)/bin/python tools/windows.py
+WINDOWS       := $(BIN)/python tools/windows.py
 EXCHANGE      := tests/embedded/exchanged_store.py .cache/windows/exchanged
 
 # For other systems, mypy checks only the files that import a module whose contents differ there. Clusters need POSIX.
@@ -131,13 +130,11 @@ newest: ## Run the tests that depend on Python's version with the newest one, fr
 pure-protobuf: ## Run the tests that depend on protobuf with its pure Python runtime, which free-threaded Python gets
 	PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION=python $(MAKE) test WORKERS=$(WORKERS) PRESET="$(if $(strip $(ARGS)),,$(PROTOBUF_TESTS))"
 
-windows: ## Run the tests that depend on the system with Windows' Python under Wine (ARGS selects others); without Wine, only name it
-	$(MAKE) VENV=$(WINDOWS_VENV) $(WINDOWS_VENV)/.has-interop
-	$(WINDOWS_VENV)/bin/python -m ensurepip >/dev/null
+windows: $(HAS)-test ## Run the tests that depend on the system with Windows' Python under Wine (ARGS selects others); without Wine, only name it
 	@$(WINDOWS) --install || exit $$(($$? != 3)); set -ex; \
 	$(WINDOWS) -m pytest $(or $(ARGS),--long $(WINDOWS_TESTS)); \
 	rm -rf $(lastword $(EXCHANGE)); \
-	$(WINDOWS_VENV)/bin/python $(EXCHANGE) 0; $(WINDOWS) $(EXCHANGE) 1; $(WINDOWS_VENV)/bin/python $(EXCHANGE) 2
+	$(BIN)/python $(EXCHANGE) 0; $(WINDOWS) $(EXCHANGE) 1; $(BIN)/python $(EXCHANGE) 2
 
 coverage: ## Measure the line and branch coverage of all tests, on a new Python, where it costs little time
 	$(MAKE) newest NEWEST=$(NEWEST_FULL) WORKERS=$(WORKERS) PRESET="--cov --long"

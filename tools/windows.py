@@ -5,7 +5,7 @@
     python tools/windows.py --install                only install; exit with 3 if Wine or micromamba is missing
 
 Wine comes from Debian, Python from conda-forge, and the packages are the Windows wheels of `locks/test.txt`. All but
-Wine is kept in `.cache/windows`. The script itself needs `pip` and `packaging`; `make windows` provides them.
+Wine is kept in `.cache/windows`. The script itself needs `packaging` and `setuptools`, which `.venv` has.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ import hashlib
 import os
 import re
 import shutil
+import signal
 import struct
 import subprocess
 import sys
@@ -44,8 +45,12 @@ LIBRARIES = (
     "mscoree,mshtml,winemenubuilder.exe,winedbg.exe=",
     # Python's `platform` asks WMI first, which crashes in Wine 8.
     "wbemprox=",
+    # Each `stat` would ask this driver, in a third process, for the serial number of the volume.
+    "mountmgr.sys=",
     # With Wine's C++ runtime, RocksDB hangs when it closes its second store. Microsoft's comes with Python.
     "msvcp140,vcruntime140,vcruntime140_1=n",
+    # Wine's C runtime lacks functions that numpy calls. Wine's own programs do not find Microsoft's, and keep theirs.
+    "ucrtbase=n,b",
 )
 DEBIAN_PACKAGES = ("wine", "wine64", "binutils")
 
@@ -100,13 +105,19 @@ def create_prefix() -> None:
         subprocess.run(link, cwd=folder, check=True)
 
 
+def bundled_pip() -> Path:
+    """Return the pip that comes with Windows' Python. It also runs on Linux, where uv's environments have none."""
+    [wheel] = PYTHON.glob("Lib/ensurepip/_bundled/pip-*.whl")
+    return wheel / "pip"
+
+
 def install_python() -> None:
     shutil.rmtree(PYTHON, ignore_errors=True)
     create = ["micromamba", "create", "-y", "-q", "-p", str(PYTHON), "--platform", "win-64", "-c", "conda-forge"]
     subprocess.run([*create, f"python={VERSION}"], check=True, stdout=subprocess.DEVNULL)
     requirements = HOME / "requirements.txt"
     requirements.write_text(locked_requirements())
-    install = [sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"]
+    install = [sys.executable, str(bundled_pip()), "install", "--quiet", "--disable-pip-version-check", "--no-compile"]
     install += ["--no-deps", "--no-build-isolation", "--require-hashes", "--upgrade", "-r", str(requirements)]
     install += ["--platform", "win_amd64", "--python-version", VERSION, "--ignore-requires-python"]
     subprocess.run([*install, "--target", str(PYTHON / "Lib" / "site-packages")], check=True)
@@ -116,8 +127,7 @@ def install_pytikv() -> None:
     """Install the checkout with Windows' own pip, which also writes `pytikv.exe`."""
     # Wine 8 lacks this function, and `shutil` does without it.
     (PYTHON / "Lib" / "site-packages" / "wine.pth").write_text("import _winapi; del _winapi.CopyFile2\n")
-    [wheel] = PYTHON.glob("Lib/ensurepip/_bundled/pip-*.whl")
-    install = [windows_path(wheel / "pip"), "install", "--quiet", "--no-index", "--no-deps", "--no-build-isolation"]
+    install = [windows_path(bundled_pip()), "install", "--quiet", "--no-index", "--no-deps", "--no-build-isolation"]
     if run_python([*install, "--editable", windows_path(ROOT)]):
         sys.exit("could not install pytikv for Windows' Python")
 
@@ -142,11 +152,16 @@ def run_python(arguments: list[str]) -> int:
     # Wine's services would otherwise start with Python, inherit its pipes and keep them open.
     run_quietly("wineboot")
     command = ["wine", str(PYTHON / "python.exe"), *arguments]
-    pipe = subprocess.PIPE
-    with subprocess.Popen(command, env=wine_environment(), stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT) as python:
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+    # Each use of a file is a round trip to Wine's server. Linux divides the cores among sessions, so in a session of
+    # its own, Python does not queue behind the other steps of CI after each reply.
+    with subprocess.Popen(command, env=wine_environment(), start_new_session=True, **pipes) as python:
         assert python.stdin is not None
         assert python.stdout is not None
         python.stdin.close()
+        # The terminal's signals do not reach another session.
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            signal.signal(number, lambda received, _: python.send_signal(received))
         while output := os.read(python.stdout.fileno(), 1 << 16):
             sys.stdout.buffer.write(output)
             sys.stdout.buffer.flush()

@@ -14,8 +14,10 @@ import sys
 import traceback
 from collections.abc import Generator
 from pathlib import Path
+from typing import Any, BinaryIO
 
 import pytest
+import typer.testing
 
 from tests.support.paths import ROOT
 
@@ -64,7 +66,17 @@ def pytest_configure(config: pytest.Config) -> None:
             raise ValueError(f"Unsupported signal: {number}")
 
     patch.setattr(os, "kill", kill)
+    # Wine shows Linux's /proc. The leak guard would read each descriptor twice for each test, and find no socket.
+    patch.setattr("pytikv.testing.leaks._open_sockets", set)
+    patch.setattr(typer.testing, "_NamedTextIOWrapper", _CommandStream)
     config.pluginmanager.register(_Skipper())
+
+
+class _CommandStream(typer.testing._NamedTextIOWrapper):
+    """A stream of `CliRunner` that writes LF, as the real command does into a pipe."""
+
+    def __init__(self, buffer: BinaryIO, name: str, mode: str, **options: Any) -> None:
+        super().__init__(buffer, name, mode, newline="\n" if mode == "w" else None, **options)
 
 
 class _Skipper:
