@@ -83,6 +83,11 @@ def test_the_wrong_names_are_still_missing(db):
         assert [name for owner, name in pairs if hasattr(owner, name) or name in dir(owner)] == []
 
 
+@pytest.mark.parametrize("kind", [pytikv.Transaction, pytikv.AsyncTransaction])
+def test_the_advice_does_not_slow_down_the_attributes_of_a_transaction(kind):
+    assert not hasattr(kind, "__getattr__")
+
+
 def test_asyncio_gets_the_same_advice():
     async def main():
         async with pytikv.connect_async(MEMORY) as db:

@@ -54,7 +54,8 @@ def public_names():
             continue
         value = pkgutil.resolve_name(name)
         ours = [base for base in getattr(value, "__mro__", ()) if base.__module__.startswith("pytikv")]
-        yield from {f"{name}.{member}" for base in ours for member in vars(base) if member[0] != "_"}
+        members = {member for base in ours for member in vars(base) if member[0] != "_"}
+        yield from (f"{name}.{member}" for member in members.intersection(dir(value)))
     yield from (f"{COMMAND} {name}".strip() for name in COMMANDS)
 
 

@@ -5,7 +5,7 @@ They are plain AttributeErrors, and neither `hasattr`, `dir` nor a type checker 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 _OF_KEYS: Final = frozenset(
     {
@@ -43,14 +43,30 @@ class NeedsTransaction:
             )
 
 
-class HasNoSet:
-    """Base class of transactions, whose `put` is called `Set` in client-go and `set` in redis-py."""
+class _MissingSet:
+    """The attribute `set` of transactions, which only raises an error."""
+
+    def __get__(self, instance: object, owner: type) -> NoReturn:
+        raise AttributeError(f"{owner.__name__!r} object has no attribute 'set': write put(key, value)")
+
+
+class _HidesSet(type):
+    """Leaves `set` out of `dir` of a class, which `mock` takes for the list of its methods."""
+
+    def __dir__(cls) -> list[str]:
+        return [name for name in super().__dir__() if name != "set"]
+
+
+class HasNoSet(metaclass=_HidesSet):
+    """Base class of transactions, whose `put` is called `Set` in client-go and `set` in redis-py.
+
+    It has no `__getattr__`, which would slow down each access to any attribute of a transaction in CPython 3.11.
+    """
 
     __slots__ = ()
 
     if not TYPE_CHECKING:
+        set = _MissingSet()
 
-        def __getattr__(self, name: str) -> Any:
-            if name != "set":
-                return object.__getattribute__(self, name)
-            raise AttributeError(f"{type(self).__name__!r} object has no attribute 'set': write put(key, value)")
+    def __dir__(self) -> list[str]:
+        return [name for name in super().__dir__() if name != "set"]
