@@ -445,6 +445,31 @@ def test_many_keys_in_many_batches_and_regions(store: Store, options: dict[str, 
     store.run(run(), node)
 
 
+@pytest.mark.parametrize(
+    ("count", "borders", "with_primary"),
+    [(16, (), 16), (20, (), 1), (20, (b"10",), 10)],
+    ids=["one batch", "a full batch and another", "two small batches"],
+)
+def test_a_large_commit_waits_only_for_its_primary(
+    store: Store, count: int, borders: tuple[bytes, ...], with_primary: int
+) -> None:
+    store.split(*borders)
+    node = store.node()
+    pairs: dict[bytes, bytes | None] = {(b"%02d" % n).ljust(1024, b"k"): b"v" for n in range(count)}
+
+    async def run() -> None:
+        await write(node, pairs, **TWO_PC)
+        await node.rt.sleep(1)
+        first, *others = node.requests("KvCommit")
+        assert first.primary_key in first.keys
+        assert len(first.keys) == with_primary
+        assert sorted(key[-1024:] for request in (first, *others) for key in request.keys) == list(pairs)
+        assert store.locks() == 0
+        assert await node.read(*pairs) == list(pairs.values())
+
+    store.run(run(), node)
+
+
 @pytest.mark.parametrize("options", PROTOCOLS, ids=str)
 @pytest.mark.parametrize("name", ["KvPrewrite", "KvCommit"])
 def test_a_region_splits_before_a_step(store: Store, options: dict[str, Any], name: str) -> None:

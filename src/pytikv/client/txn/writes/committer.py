@@ -115,11 +115,19 @@ def _too_old(age_s: float) -> TransactionAborted:
     )
 
 
-def _take_part(parts: list[SecondaryBatch], key: bytes) -> SecondaryBatch:
-    """Remove the part that contains a key, and return it."""
-    for index, (_, keys) in enumerate(parts):
-        if key in keys:
+def _take_primary(parts: list[SecondaryBatch], primary: bytes, full_bytes: int) -> SecondaryBatch:
+    """Remove the keys that are committed in the request of the primary, and return them.
+
+    The caller waits only for this request. So if its batch is full and other batches follow anyway, the primary is
+    taken alone.
+    """
+    for index, (region, keys) in enumerate(parts):
+        if primary not in keys:
+            continue
+        if len(parts) == 1 or len(keys) == 1 or sum(map(len, keys)) < full_bytes:
             return parts.pop(index)
+        parts[index] = region, [key for key in keys if key != primary]
+        return region, [primary]
     raise AssertionError("no prewrite request contains the primary key")
 
 
@@ -319,14 +327,14 @@ class Committer:
         return commit_ts
 
     def _commit_primary(self, commit_ts: Timestamp, call: Call) -> CoroutineType[Any, Any, list[SecondaryBatch]]:
-        """Commit the batch of keys that contains the primary. Return the other batches."""
+        """Commit the primary, perhaps with the other keys of its batch. Return the remaining batches."""
         return as_step(self.backend.rt.now, "phase", "commit", self._send_primary(commit_ts, call))
 
     async def _send_primary(self, commit_ts: Timestamp, call: Call) -> list[SecondaryBatch]:
         params = self.params
         while True:
             parts = await self._parts(call)
-            region, keys = _take_part(parts, params.primary)
+            region, keys = _take_primary(parts, params.primary, commit_bytes(self.backend.prewrite_bytes))
             request = self._committed(commit_ts).request(keys)
             self.is_in_doubt = True
             try:
