@@ -223,6 +223,7 @@ _UNCHOSEN: Final = object()
 _Entry = tuple[Item, float, Any]
 """An item that waits, its deadline, and its *turn*: the future that gets its result or `_LEAD`."""
 
+_item_of: Final = itemgetter(0)
 _deadline_of: Final = itemgetter(1)
 
 
@@ -343,7 +344,7 @@ class Combiner(Generic[Item, Result]):
         """Flush the waiting items. `own` is the leader's turn, which is done."""
         batch = self._take(own)
         try:
-            results = await self._process([entry[0] for entry in batch], deadline)
+            results = await self._process(list(map(_item_of, batch)), deadline)
         except Exception as error:
             pass_interrupt()
             # After the leader's deadline, only the leader has failed.

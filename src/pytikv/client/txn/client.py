@@ -118,7 +118,9 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
         Otherwise await the transaction, and call its `commit` or `rollback`. `options` are the fields of `TxnOptions`.
         Raises WrongType, InvalidArgument. The timestamp is fetched when the transaction is entered or awaited.
         """
-        return self._transaction(pessimistic, options)
+        txn = self._factories.transaction(self._backend, self._txn_options(pessimistic, options))
+        txn._connection = self._connection
+        return txn
 
     def _txn_options(self, pessimistic: bool, options: Mapping[str, Any]) -> TxnOptions:
         """Return the options for the arguments of `begin`. Raises WrongType, InvalidArgument."""
@@ -126,11 +128,6 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
         if pessimistic is False and not options:
             return _USUAL_OPTIONS[isolation]
         return txn_options({"isolation": isolation, "pessimistic": pessimistic, **options})
-
-    def _transaction(self, pessimistic: bool, options: Mapping[str, Any]) -> AsyncTransaction:
-        txn = self._factories.transaction(self._backend, self._txn_options(pessimistic, options))
-        txn._connection = self._connection
-        return txn
 
     @shows_none
     async def run(

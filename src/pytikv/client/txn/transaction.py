@@ -143,6 +143,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         if self._lifecycle.state is not NEW:
             raise InvalidArgument("the transaction has already begun")
         backend, options, writes = self._backend, self._options, self._writes
+        retry = writes.retry
         self._lifecycle.enter()
         try:
             self._begun_s = now = backend.rt.now()
@@ -155,19 +156,19 @@ class AsyncTransaction(AsyncScans, HasNoSet):
                 writes.locks = engine.PessimisticLocks(backend, options, ts, self._begun_s, self._buffer)
             if options.pipelined:
                 writes.pipeline = engine.Pipeline(backend, options, ts, self._begun_s, self._buffer)
-            if writes.retry is not None and writes.retry.locks_first:
-                await self._lock_first(writes.retry, ts)
+            if retry is not None and retry.locks_first:
+                await self._lock_first(retry, ts)
             self._drop_guard = DropGuard(ts, writes)
             if current_block():
                 self._begin_inside(surrounding_transactions())
             if options.isolation == "serializable":
-                writes.log = ReadLog(self.start_ts)
-            if writes.retry is not None and writes.retry.likely_keys:
-                await self._reads().fetch_ahead(writes.retry.likely_keys)
+                writes.log = ReadLog(self._start_ts or self.start_ts)
+            if retry is not None and retry.likely_keys:
+                await self._reads().fetch_ahead(retry.likely_keys)
             self._lifecycle.state = OPEN
         except BaseException:
             # No rollback follows a failed begin, so the retry locks that were already taken are released here.
-            if writes.retry is not None and writes.retry.locks_first:
+            if retry is not None and retry.locks_first:
                 await self._release(waits=False)
             raise
         finally:
@@ -445,10 +446,10 @@ class AsyncTransaction(AsyncScans, HasNoSet):
             return False
         self._lifecycle.enter_open()
         try:
-            if writes.tracker is None:
+            if writes.tracker is None or (writes.savepoints is None and writes.tracker.is_alone()):
                 writes.buffer.put(key, value)
             else:
-                writes.put_at_once(key, value)
+                writes.buffer_one(key, value, 0)
         finally:
             self._lifecycle.leave()
         return True
@@ -593,7 +594,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         if self._calls is not None or not self._lifecycle.token:
             await self._wait_for_all()
         with self._lifecycle:
-            state, writes = FAILED, self._writes
+            state, writes, coordinator = FAILED, self._writes, None
             try:
                 if (
                     self._buffer.byte_count
@@ -601,11 +602,21 @@ class AsyncTransaction(AsyncScans, HasNoSet):
                     or writes.pipeline is not None
                     or (writes.log and writes.log.presences)
                 ):
-                    await self._commit()
+                    coordinator = self._coordinator()
+                    await coordinator.commit(self._conditions.values() if self._conditions else ())
                 else:
                     self._outcome = _APPLIED
                 state = COMMITTED
+            except WriteConflict as error:
+                # Within `run`, the retry logic explains such a conflict instead.
+                if writes.retry is None and (keys := self._inner_conflicts(error).keys):
+                    explain_conflict(error, min(keys), self._nest().applied)
+                raise
             finally:
+                if coordinator is not None:
+                    self._outcome = coordinator.outcome
+                    self._commit_ts = coordinator.commit_ts
+                    self._id = coordinator.own_id
                 if self._conditions:
                     for condition in self._conditions.values():
                         condition.end_commit()
@@ -622,22 +633,13 @@ class AsyncTransaction(AsyncScans, HasNoSet):
                     with contextlib.suppress(ClientClosed):
                         await writes.locks.release_in_doubt()
 
-    async def _commit(self) -> None:
+    def _coordinator(self) -> engine.CommitCoordinator:
         own_id, read_ts = self._id, self._start_ts
         assert own_id is not None
         assert read_ts is not None
         holder = self._writes.locks or self._writes.held
         begun_s = self._begun_s if holder is None else holder.begun_s
-        coordinator = engine.CommitCoordinator(self._options, self._writes, read_ts, own_id, begun_s)
-        try:
-            await coordinator.commit(self._conditions.values() if self._conditions else ())
-        except WriteConflict as error:
-            # Within `run`, the retry logic explains such a conflict instead.
-            if self._writes.retry is None and (keys := self._inner_conflicts(error).keys):
-                explain_conflict(error, min(keys), self._nest().applied)
-            raise
-        finally:
-            self._outcome, self._commit_ts, self._id = coordinator.outcome, coordinator.commit_ts, coordinator.own_id
+        return engine.CommitCoordinator(self._options, self._writes, read_ts, own_id, begun_s)
 
     async def rollback(self) -> None:
         """Discard the writes and release the locks. Does nothing if the transaction has ended or never began.

@@ -8,7 +8,7 @@ import pytest
 import pytikv
 from pytikv.client.txn.batches import record_batches
 from pytikv.client.txn.batches.record_batches import AsyncBatchWriter, BatchWriter
-from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.client.txn.writes.coordinator import CommitCoordinator
 from pytikv.model import Table
 from tests.support.table_parts import writer_of
 
@@ -59,14 +59,14 @@ def test_a_refused_record_is_found_by_halving_and_not_tried_again(db, steps):
 @pytest.mark.parametrize(("lost", "written"), [(4, 2), (5, 0)])
 def test_lost_commits_are_repeated_a_few_times(db, monkeypatch, lost, written):
     members.put(db, Member(9, "z"))
-    errors, commit = [pytikv.CommitUndetermined("lost") for _ in range(lost)], AsyncTransaction._commit
+    errors, commit = [pytikv.CommitUndetermined("lost") for _ in range(lost)], CommitCoordinator.commit
 
-    async def lose(txn):
+    async def lose(*arguments):
         if errors:
             raise errors.pop()
-        await commit(txn)
+        await commit(*arguments)
 
-    monkeypatch.setattr(AsyncTransaction, "_commit", lose)
+    monkeypatch.setattr(CommitCoordinator, "commit", lose)
     with contextlib.nullcontext() if written else pytest.raises(pytikv.IncompleteWrite), db.batch() as writer:
         writer.put(members, Member(1, "a"))
         writer.put(members, Member(2, "b"))

@@ -15,7 +15,7 @@ from pytikv.client.txn.reads.restores import (
     ended_between,
     last_restore,
 )
-from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.client.txn.writes.coordinator import CommitCoordinator
 from pytikv.errors import WriteConflict
 from tests.support.txn_world import simulated
 
@@ -24,14 +24,14 @@ def test_conflicts_over_a_note_are_retried(db, monkeypatch):
     note = NOTE_PREFIX + b"1"
     with db.begin() as txn:
         txn.batch_put({note: Note(b"a", b"z", since=1).encode(), b"k": b"v"})
-    conflicts, commit = [WriteConflict("a follower has started") for _ in range(2)], AsyncTransaction._commit
+    conflicts, commit = [WriteConflict("a follower has started") for _ in range(2)], CommitCoordinator.commit
 
-    async def commit_after_conflicts(txn):
+    async def commit_after_conflicts(*arguments):
         if conflicts:
             raise conflicts.pop()
-        await commit(txn)
+        await commit(*arguments)
 
-    monkeypatch.setattr(AsyncTransaction, "_commit", commit_after_conflicts)
+    monkeypatch.setattr(CommitCoordinator, "commit", commit_after_conflicts)
     db.delete_range(b"k", b"l")
     assert conflicts == []
     assert db.snapshot().batch_get([note, b"k"]) == {}

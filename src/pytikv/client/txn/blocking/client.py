@@ -102,7 +102,7 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
         Otherwise call its `commit` or `rollback`. `options` are the fields of `TxnOptions`. Raises WrongType,
         InvalidArgument, and ConnectionFailed, DeadlineExceeded or ServerError if PD gives no timestamp.
         """
-        rt, core = self._rt, self._core._transaction(pessimistic, options)
+        rt, core = self._rt, self._core.begin(pessimistic, **options)
         rt.run(core._begin())
         return Transaction(core, rt)
 

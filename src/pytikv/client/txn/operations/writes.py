@@ -96,13 +96,6 @@ class TransactionWrites:
 
     # --- without a request: only if there is no `pipeline`, and no key needs a lock -----------------------------------
 
-    def put_at_once(self, key: bytes, value: bytes) -> None:
-        """Write a pair."""
-        if self.savepoints is None and (self.tracker is None or self.tracker.is_alone()):
-            self.buffer.put(key, value)
-        else:
-            self._buffer_one(key, value, 0)
-
     def write_at_once(self, writes: Mapping[bytes, bytes | None], new: Container[bytes]) -> None:
         """Put, delete (None) or insert (keys in `new`) all pairs or none."""
         self._check(writes)
@@ -124,7 +117,8 @@ class TransactionWrites:
                 else:
                     buffer.put(key, value)
 
-    def _buffer_one(self, key: bytes, value: bytes | None, flags: int) -> None:
+    def buffer_one(self, key: bytes, value: bytes | None, flags: int) -> None:
+        """Put a pair with `flags`, or with None delete a key."""
         writes = {key: value}
         self._check(writes)
         if value is None:
@@ -156,7 +150,7 @@ class TransactionWrites:
             # The limits are checked before the key is locked.
             self.buffer.check(key, value or b"")
             await self.lock([key], engine.LockSpec(must_not_exist=must_not_exist))
-        self._buffer_one(key, value, MUST_NOT_EXIST if must_not_exist else 0)
+        self.buffer_one(key, value, MUST_NOT_EXIST if must_not_exist else 0)
         if self.pipeline is not None:
             self.pipeline.check()
             if self.pipeline.is_due():

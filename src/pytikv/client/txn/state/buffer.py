@@ -73,6 +73,8 @@ class Entry:
 
 _NOTHING: Final = Entry(b"", UNWRITTEN)
 _NO_FLAGS: Final = itertools.repeat(0)
+_NO_STAGES: Final[list[dict[bytes, Entry]]] = []
+"""Shared by all buffers until their first stage, so it must stay empty."""
 
 
 class WriteBuffer:
@@ -101,7 +103,7 @@ class WriteBuffer:
         self._flags: dict[bytes, int] = {}  # a missing key has none
         self._sorted: list[bytes] = []
         self._unsorted: list[bytes] = []
-        self._stages: list[dict[bytes, Entry]] = []
+        self._stages = _NO_STAGES
         self._views: weakref.WeakSet[BufferView] | None = None  # made with the first view
         self._unwritten = 0  # how many keys are UNWRITTEN
         self.byte_count = 0
@@ -298,7 +300,7 @@ class WriteBuffer:
 
     def stage(self) -> int:
         """Open a stage and return its number."""
-        self._stages.append({})
+        self._stages = [*self._stages, {}]
         return len(self._stages)
 
     def release(self, stage: int) -> None:

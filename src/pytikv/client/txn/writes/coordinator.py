@@ -204,7 +204,7 @@ class CommitCoordinator:
     def _committer(self, check: ReadCheck | None) -> Committer | None:
         """Return the committer of the buffer, or None if there is nothing to commit."""
         options, writes = self.options, self.writes
-        backend, buffer, locks = writes.backend, writes.buffer, writes.locks
+        backend, buffer, locks, held = writes.backend, writes.buffer, writes.locks, writes.held
         mutations = plan_mutations(
             buffer.items(),
             backend.codec.prefix,
@@ -213,31 +213,31 @@ class CommitCoordinator:
         )
         if not mutations:
             return None
-        plan, elapsed_ms = self._plan(mutations), int((backend.rt.now() - self.begun_s) * 1000)
-        holder = locks or writes.held
+        plan = self._extended_plan(mutations) if writes.range_locks or held else CommitPlan(mutations)
+        elapsed_ms = int((backend.rt.now() - self.begun_s) * 1000)
+        holder = locks or held
         primary = choose_primary(plan.mutations, None if holder is None else holder.primary)
         params = CommitParams(primary, self.own_id, lock_ttl_ms(plan.size, elapsed_ms, options.lock_ttl_ms))
         params.assertion_level = ASSERTION_LEVELS[options.assertions]
         if check is not None:
             params.makes_readers_wait = True
-        if writes.held is not None:
+        if held is not None:
             params.for_update_ts, params.takes_over_locks = self.read_ts, True
             # At a lower level, a store skips the assertions of locked keys.
             if params.assertion_level:
                 params.assertion_level = ASSERTION_LEVELS["strict"]
         if locks is None:
-            plan.can_avoid = writes.can_avoid
+            if writes.retry is not None:
+                plan.can_avoid = writes.can_avoid
             plan.needs_one_request = writes.needs_one_request
             return Committer(backend, options, params, plan, self.begun_s, check)
         params.for_update_ts = locks.for_update_ts
         broken = _broken_assertion(buffer, self.own_id)
         return Committer(backend, options, params, plan, self.begun_s, check, locks.beat, broken)
 
-    def _plan(self, mutations: list[Mutation]) -> CommitPlan:
+    def _extended_plan(self, mutations: list[Mutation]) -> CommitPlan:
         """Return the plan for the buffer's `mutations`, with those for range lock keys and retry locks added."""
         writes, held = self.writes, self.writes.held
-        if not writes.range_locks and held is None:
-            return CommitPlan(mutations)
         range_locks = add_missing(
             mutations, map(writes.backend.codec.encode_key, writes.range_locks), kvrpcpb.CheckNotExists
         )
