@@ -13,11 +13,12 @@ from pytikv.rt.clock import monotonic
 
 def wait(attempt: Callable[[float], bool], timeout_s: float = math.inf) -> bool:
     """Call a wait such as `Event.wait` until it returns True, and return False if `timeout_s` passes first."""
-    deadline = monotonic() + timeout_s
-    while (left_s := deadline - monotonic()) > (step_s := longest_block_s()):
+    deadline, step_s = monotonic() + timeout_s, longest_block_s()
+    while timeout_s > step_s:
         if attempt(step_s):
             return True
-    return attempt(max(0.0, left_s))
+        timeout_s = deadline - monotonic()
+    return attempt(max(0.0, timeout_s))
 
 
 def wait_for_all(futures: Collection[concurrent.futures.Future[Any]], timeout_s: float = math.inf) -> bool:
