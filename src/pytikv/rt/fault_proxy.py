@@ -49,7 +49,8 @@ class FaultProxy:
         self._sorting = asyncio.Lock()
         self._target = (host, port)
         self._listen_port = listen_port
-        self._loop = asyncio.new_event_loop()
+        # The default loop of Windows shuts a socket down before it closes it, so the peer would never see a reset.
+        self._loop = asyncio.SelectorEventLoop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="pytikv-fault-proxy", daemon=True)
         self._server: asyncio.Server | None = None
         self._links: set[_Link] = set()
