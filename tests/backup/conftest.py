@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import itertools
+import math
 import os
 
 import pytest
@@ -158,6 +159,8 @@ class Clock:
 
     def install(self, *modules, at=0.0):
         self.now = at
+        # On Windows, a pause would be cut into slices by the real clock.
+        self._monkeypatch.setattr("pytikv.rt.interruptible.longest_block_s", lambda: math.inf)
         for module in modules:
             self._monkeypatch.setattr(module, "time", self, raising=False)
             self._monkeypatch.setattr(module, "monotonic", self.time, raising=False)

@@ -127,7 +127,7 @@ def test_a_part_that_gives_an_io_error_is_damaged(data, folder, monkeypatch):
     source, target = data.filled(txn=100, raw=0), data.new()
     backup(source, folder)
     part = sorted(folder.glob("txn-*"))[1]
-    failing(monkeypatch, "cat_file", lambda path: path == str(part))
+    failing(monkeypatch, "cat_file", lambda path: path == part.as_posix())
     assert f"{part.name} is damaged: it cannot be read: Input/output" in command("verify", folder, code=1).stdout
     assert "add --skip-damaged" in command("restore", folder, "--url", target, code=1).stderr
     with pytest.raises(PartsLost) as caught:

@@ -7,6 +7,7 @@ import hashlib
 import json
 import sys
 import traceback
+from pathlib import Path
 
 import pyrage
 import pytest
@@ -95,7 +96,7 @@ def test_every_damaged_part_is_named(data, folder, identity):
     gone.unlink()
     with pytest.raises(VerifyFailed) as caught:
         verify(folder, identity=identity)
-    assert sorted(problem.split()[0] for problem in caught.value.problems) == list(map(str, damaged))
+    assert sorted(Path(problem.split()[0]) for problem in caught.value.problems) == damaged
 
 
 def test_the_readable_half_of_the_manifest_must_match_the_other(data, folder):

@@ -11,6 +11,7 @@ import pytest
 import pytikv
 from pytikv.backup import backup, list_backups, verify
 from pytikv.backup.folder.folders import url_mistake, without_secrets
+from tests.support.windows import any_name, has_modes
 
 
 @pytest.fixture(autouse=True)
@@ -19,8 +20,10 @@ def here(tmp_path, monkeypatch):
     # A real cluster that starts during a test stays for later tests, so its data must not move with the home.
     monkeypatch.setenv("XDG_DATA_HOME", os.environ.get("XDG_DATA_HOME") or os.path.expanduser("~/.local/share"))
     monkeypatch.setenv("HOME", str(tmp_path / "home"))
+    monkeypatch.setenv("USERPROFILE", str(tmp_path / "home"))
 
 
+@any_name
 @pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize(
     "name",
@@ -49,6 +52,7 @@ def test_a_path_that_was_meant_otherwise_is_refused_unless_it_begins_with_a_dot(
     assert verify(name).pairs == verify(tmp_path / name).pairs == 3
 
 
+@any_name
 @pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("name", ["2026-12-25T02:15:00", "nightly-02:15/x", "me@home", "a/b@c:d", "what?", "x~"])
 def test_ordinary_paths_are_not_refused(data, tmp_path, name):
@@ -56,10 +60,10 @@ def test_ordinary_paths_are_not_refused(data, tmp_path, name):
     assert (tmp_path / name / "manifest.json").exists()
 
 
-@pytest.mark.parametrize("url", ["memory://place/x", "file://{here}/x"])
+@pytest.mark.parametrize("url", ["memory://place/x", "{here}/x"])
 @pytest.mark.parametrize("query", ["X-Amz-Signature=hunter2", "hunter2", "token=a@hunter2"])
 def test_a_query_is_refused_and_not_shown(data, tmp_path, url, query):
-    url = f"{url.format(here=tmp_path)}?{query}"
+    url = f"{url.format(here=tmp_path.as_uri())}?{query}"
     for use in (lambda: backup(data.new(), url), lambda: verify(url), lambda: list_backups(url)):
         with pytest.raises(pytikv.InvalidArgument, match="cannot have a query") as caught:
             use()
@@ -84,6 +88,7 @@ def test_a_tilde_is_the_home_directory(data, tmp_path):
     assert verify("~/backups/one").pairs == list_backups("~")[0].pairs == 3
 
 
+@has_modes
 @pytest.mark.parametrize("form", ["{}", "file://{}"])
 def test_new_folders_are_private_and_others_keep_their_mode(data, tmp_path, form):
     shared = tmp_path / "shared"
@@ -98,6 +103,7 @@ def test_new_folders_are_private_and_others_keep_their_mode(data, tmp_path, form
     assert modes == [0o775, 0o700, 0o700]
 
 
+@has_modes
 @pytest.mark.parametrize(("umask", "mode"), [(0o000, 0o660), (0o022, 0o640), (0o077, 0o600)])
 def test_others_cannot_read_new_files_in_a_folder_that_exists(data, tmp_path, umask, mode):
     before = os.umask(umask)
@@ -108,7 +114,7 @@ def test_others_cannot_read_new_files_in_a_folder_that_exists(data, tmp_path, um
     assert {stat.S_IMODE(path.stat().st_mode) for path in tmp_path.iterdir()} == {mode}
 
 
-@pytest.mark.parametrize("name", ["my backups", "größe", "50%20", "a#b?c"])
+@pytest.mark.parametrize("name", ["my backups", "größe", "50%20", pytest.param("a#b?c", marks=any_name)])
 @pytest.mark.parametrize("host", ["", "localhost"])
 def test_a_file_url_is_decoded(data, tmp_path, name, host):
     backup(data.filled(txn=1, raw=0), (tmp_path / name).as_uri().replace("//", f"//{host}", 1))

@@ -20,6 +20,7 @@ from pytikv.backup.format.manifests import MANIFEST, Manifest
 from pytikv.backup.job import Piece
 from tests.backup.format_samples import PART, PLAN
 from tests.backup.memory_folders import failing, in_memory
+from tests.support.windows import IS_WINDOWS
 
 
 @pytest.fixture(params=["local", "memory"])
@@ -118,7 +119,8 @@ def test_the_secrets_of_a_url_are_hidden_longest_first(url, shown, secrets):
 
 def test_a_mistake_in_a_name_is_quoted():
     assert "as in s3://...;" in path_mistake("S3:bucket", ["s3"])
-    assert "home directory for ~no-such-user;" in path_mistake("~no-such-user/backups", [])
+    # Windows expands the name of any user.
+    assert IS_WINDOWS or "home directory for ~no-such-user;" in path_mistake("~no-such-user/backups", [])
     assert url_mistake("s3://me:pass@bucket//a", is_object_store=True).startswith("s3://***@bucket//a has")
     with pytest.raises(pytikv.InvalidArgument, match=r"as in s3://\.\.\."):
         Folder("s3:/bucket")

@@ -32,6 +32,7 @@ from pytikv.jobs.errors import JobCancelled
 from tests.backup.part_reads import age_parts, read_parts  # noqa: F401 (a fixture)
 from tests.backup.running import interrupted_backup
 from tests.support.executors import Elsewhere
+from tests.support.windows import has_modes
 
 HERE = Path(__file__).parent
 
@@ -185,6 +186,7 @@ def test_workers_fetch_a_file_once_for_all_its_turns(data, keyspaces, folder, mo
     assert max(Counter(reads).values()) <= 2
 
 
+@has_modes
 def test_the_group_of_a_folder_can_read_its_volumes(source, tmp_path):
     before = os.umask(0o002)
     try:

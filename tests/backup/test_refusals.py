@@ -74,7 +74,7 @@ def test_missing_parts_are_all_named_and_nothing_is_written(data, saved):
     assert data.both(refused(data, saved, r"\.zst is missing")) == ({}, {})
     with pytest.raises(VerifyFailed) as caught:
         verify(saved)
-    assert sorted(caught.value.problems) == [f"{part} is missing" for part in gone]
+    assert sorted(caught.value.problems) == [f"{saved}/{part.name} is missing" for part in gone]
 
 
 @pytest.mark.long

@@ -39,6 +39,10 @@ def posix_only(reason: str) -> pytest.MarkDecorator:
     return pytest.mark.skipif(IS_WINDOWS, reason=reason)
 
 
+has_modes = posix_only("files on Windows have no POSIX permissions")
+any_name = posix_only("Windows forbids some characters in the names of files")
+
+
 def needs_posix(error: BaseException) -> bool:
     if _REFUSED.search(str(error)) and not isinstance(error, AssertionError):
         return True
@@ -66,6 +70,7 @@ def pytest_configure(config: pytest.Config) -> None:
             raise ValueError(f"Unsupported signal: {number}")
 
     patch.setattr(os, "kill", kill)
+    patch.setattr(os, "symlink", lambda *_, **__: pytest.skip("a link needs a privilege on Windows, and Wine has none"))
     # Wine shows Linux's /proc. The leak guard would read each descriptor twice for each test, and find no socket.
     patch.setattr("pytikv.testing.leaks._open_sockets", set)
     patch.setattr(typer.testing, "_NamedTextIOWrapper", _CommandStream)

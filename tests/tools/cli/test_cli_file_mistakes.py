@@ -119,7 +119,9 @@ def test_a_name_with_a_slash_at_its_end_is_a_folder(run, folder):
 
 
 def test_a_missing_folder_is_named(run, folder):
-    assert f"{folder / 'none'}: No such file" in run(*EXPORT, str(folder / "none" / "out.csv")).err
+    with pytest.raises(FileNotFoundError) as missing:
+        (folder / "none").stat()
+    assert f"{folder / 'none'}: {missing.value.strerror}" in run(*EXPORT, str(folder / "none" / "out.csv")).err
 
 
 @pytest.mark.parametrize("at", [20261228, 20261228120000, int(time.time()), time.time_ns()], ids=range(4))

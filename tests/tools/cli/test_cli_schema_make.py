@@ -1,6 +1,7 @@
 """`pytikv schema make`: its settings, its questions and its exit codes."""
 
 import json
+import os
 import re
 import sys
 
@@ -24,7 +25,10 @@ def module(tmp_path, monkeypatch, run):
     monkeypatch.setattr(sys, "dont_write_bytecode", True)
     (tmp_path / "pyproject.toml").write_text('[tool.pytikv]\nfolder = "steps"\ntables = ["guests.py"]')
     declare(tmp_path / "guests.py", "mail: str", "fax: str")
-    assert run("schema", "make", "initial").out == "wrote steps/0001_initial.py\n  before: create the table guest\n"
+    assert (
+        run("schema", "make", "initial").out
+        == f"wrote steps{os.sep}0001_initial.py\n  before: create the table guest\n"
+    )
     yield tmp_path / "guests.py"
     del sys.modules["guests"]
 
@@ -112,7 +116,7 @@ def test_questions_and_options_give_the_same_steps(run, module, monkeypatch):
     monkeypatch.setattr(confirmation, "_is_interactive", lambda: True)
     assert run("schema", "make", "tidy", stdin="n\nn\nn\n").code != 0
     asked = run("schema", "make", "tidy", stdin='y\nn\ny\n""\n"Oslo"\n')
-    assert asked.out.endswith(f"wrote steps/0002_tidy.py\n{told.out}")
+    assert asked.out.endswith(f"wrote steps{os.sep}0002_tidy.py\n{told.out}")
     assert 'AddField("guest", "city", str, missing="Oslo")' in (module.parent / "steps/0002_tidy.py").read_text()
 
 
@@ -182,7 +186,7 @@ def test_squash_names_the_files_that_can_go(run, module):
     run("schema", "make", "fax")
     assert run("schema", "squash", "0003_none").code == 1
     lines = run("schema", "squash", "0002_fax").out.splitlines()
-    assert (lines[0], "have finished 0002_fax" in lines[1]) == ("wrote steps/0002_fax_squashed.py", True)
+    assert (lines[0], "have finished 0002_fax" in lines[1]) == (f"wrote steps{os.sep}0002_fax_squashed.py", True)
     for line in lines[2:]:
         module.parent.joinpath(line.strip()).unlink()
     assert run("schema", "make", "--check").code == 0

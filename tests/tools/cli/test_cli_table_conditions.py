@@ -31,7 +31,7 @@ FINDING_THE_FIRST = [
     "wait>P1D",
     "wait=P2D..P3D",
     "host=10.0.0.1",
-    "path=a/b",
+    f"path={pathlib.Path('a/b')}",
     'pair=[1,"a"]',
     "sizes=[1]",
     'times=["2026-03-01T00:00:00Z"]',

@@ -70,7 +70,7 @@ def out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
 @pytest.mark.parametrize("module", ["typed_app.typed", "typed_app.inner.typed"])
 def test_the_module_has_the_declared_tables(run: Run, out: Path, module: str) -> None:
     Path("typed_app/inner").mkdir()
-    file = module.replace(".", "/") + ".py"
+    file = str(Path(*module.split("."))) + ".py"
     assert run(*WRITE[:-1], file, "--json").json() == {"file": file, "state": "written", "tables": ["users"]}
     importlib.invalidate_caches()
     typed = importlib.import_module(module)

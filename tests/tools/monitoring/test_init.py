@@ -28,7 +28,7 @@ def test_init_writes_everything(tmp_path: Path) -> None:
         "init", str(watch), "--target", "app:9464", "--target", "[::1]:9465", "--store", "s:20180", "--pd", "p:2379"
     )
     assert done.exit_code == 0, done.stderr
-    written = {str(path.relative_to(watch)) for path in watch.rglob("*") if path.is_file()}
+    written = {path.relative_to(watch).as_posix() for path in watch.rglob("*") if path.is_file()}
     assert set(files(Kit())) == written
     assert {str(watch / name) for name in written} == set(done.stdout.split())
     assert json.loads((watch / "targets/clients.json").read_text()) == [
@@ -106,7 +106,7 @@ def test_other_bad_input_is_refused(tmp_path: Path) -> None:
 
 def test_write_names_a_directory_in_the_way(tmp_path: Path) -> None:
     (tmp_path / "a").mkdir()
-    with pytest.raises(FileExistsError, match="/a"):
+    with pytest.raises(FileExistsError, match=r"[/\\]a"):
         write(tmp_path, {"a": "text"})
 
 
