@@ -298,6 +298,22 @@ def test_a_note_is_taken_over_only_with_its_moment_and_all_its_commits(store):
     assert second.confirm(0) is NoteStatus.GONE
 
 
+def test_a_note_may_be_written_on_an_almost_full_disk(store, monkeypatch):
+    asked, commit = [], pytikv.AsyncTransaction.commit
+
+    def record(txn):
+        asked.append(txn._options.disk_full)
+        return commit(txn)
+
+    monkeypatch.setattr(pytikv.AsyncTransaction, "commit", record)
+    note = FollowerNote(store, EVERYTHING, 60)
+    note.register("id", 10, is_new=True)
+    note.take_over("id", 10, 0)
+    note.confirm(20)
+    note.release()
+    assert asked == ["almost_full"] * 4
+
+
 def test_only_later_followers_of_the_same_series_are_successors(store):
     for name, since, series in (("older", 9, "a"), ("newer", 11, "a"), ("foreign", 11, "b"), ("own", 10, "a")):
         note = FollowerNote(store, EVERYTHING, 60)

@@ -11,8 +11,8 @@ import enum
 import math
 import time
 import uuid
-from collections.abc import Iterator
-from typing import Final, Protocol
+from collections.abc import Callable, Iterator
+from typing import Any, Final, Protocol, TypeVar
 
 from pytikv.backup.errors import BackupError, ChangesLost, Paused, TakenOver
 from pytikv.backup.follow.steps import FollowStep, steps_of
@@ -33,6 +33,8 @@ from pytikv.errors import DeadlineExceeded, InvalidArgument, Outcome, SnapshotTo
 from pytikv.observe.followers import RUNNING
 from pytikv.rt.clock import monotonic
 from pytikv.types import KeyRange, Timestamp
+
+T = TypeVar("T")
 
 GIVE_UP_AFTER_S: Final = 600.0
 """A follower gives up after this long without progress, if its requests fail or it has been asked to stop."""
@@ -289,7 +291,7 @@ class FollowerNote:
         if not is_new:
             return self.take_over(follower_id, since, 0) is NoteStatus.INTACT
         self._id, self._note = follower_id, self._note._replace(since=int(since))
-        self._source.transact(lambda txn: txn.put(_key(self._id), self._note.encode()))
+        with_retries(lambda: self._commit(lambda txn: txn.put(_key(self._id), self._note.encode())))
         return True
 
     def take_over(self, follower_id: str, since: int, last_commit: int, series: str = "", name: str = "") -> NoteStatus:
@@ -306,7 +308,7 @@ class FollowerNote:
             txn.put(_key(self._id), self._note.encode())
             return NoteStatus.INTACT
 
-        return self._source.transact(write)
+        return with_retries(lambda: self._commit(write))
 
     def confirm(self, commit_ts: int) -> NoteStatus:
         """Check the note, and record in it that the commits up to `commit_ts` are about to be forwarded."""
@@ -321,10 +323,14 @@ class FollowerNote:
             return found
 
         # With one-phase commit, a killed follower leaves no lock that would block the source's readers.
-        found = self._source.txn.run(write, one_pc=True, txn_source=HIDDEN_SOURCE)
+        found = self._commit(write, one_pc=True, txn_source=HIDDEN_SOURCE)
         if found is NoteStatus.INTACT:
             self._note = note
         return found
+
+    def _commit(self, write: Callable[[Transaction], T], **options: Any) -> T:
+        # A follower must continue on an almost full disk, because its barrier would keep the space of deleted rows.
+        return self._source.txn.run(write, disk_full="almost_full", **options)
 
     def _read(self, view: Transaction | Snapshot) -> Note | None:
         value = view.get(_key(self._id))
@@ -346,7 +352,7 @@ class FollowerNote:
         name = follower_id or self._id
         with contextlib.suppress(TikvError):
             self._source.txn.delete_gc_barrier(_barrier(name))
-            self._source.txn.run(lambda txn: txn.delete(_key(name)))
+            self._commit(lambda txn: txn.delete(_key(name)))
 
     def successors(self) -> list[str]:
         """Return the folder names of newer logs with this range and parent folder, including stopped ones."""
