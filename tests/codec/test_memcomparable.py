@@ -32,6 +32,18 @@ def test_decoding_returns_the_remaining_bytes(data: bytes, rest: bytes) -> None:
     assert memcomparable.decode(memcomparable.encode(data) + rest) == (data, rest)
 
 
+@pytest.mark.parametrize("byte", [b"\xff", b"\x00", None])
+def test_keys_of_each_length_are_encoded_group_by_group(byte: bytes | None) -> None:
+    for size in range(200):
+        data = bytes(range(size)) if byte is None else byte * size
+        groups = [data[at : at + 8] for at in range(0, size + 1, 8)]
+        encoded = b"".join(group.ljust(8, b"\0") + bytes([0xF7 + len(group)]) for group in groups)
+        assert memcomparable.encode(data) == encoded
+        assert memcomparable.decode(encoded + data) == (data, data)
+        with pytest.raises(ValueError, match="truncated"):
+            memcomparable.decode(encoded[:-1])
+
+
 @given(st.binary(max_size=40))
 def test_any_bytes_decode_or_raise(data: bytes) -> None:
     try:

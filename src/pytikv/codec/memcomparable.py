@@ -34,9 +34,12 @@ def encode(data: bytes) -> bytes:
     if size < _SHORT:
         cut, end = _FORMS[size]
         return b"\xff".join(cut(data)) + end
-    # The last group may be empty.
-    groups = [data[at : at + _GROUP] for at in range(0, size + 1, _GROUP)]
-    return b"\xff".join(groups) + _PADDING[_GROUP - size % _GROUP]
+    # Copy the first bytes of all full groups at once, then the second ones, and so on. The last group may be empty.
+    full = size - size % _GROUP
+    groups = bytearray(b"\xff") * (full + full // _GROUP)
+    for at in range(_GROUP):
+        groups[at :: _GROUP + 1] = data[at:full:_GROUP]
+    return b"".join((groups, data[full:], _PADDING[_GROUP - size % _GROUP]))
 
 
 def decode(data: bytes) -> tuple[bytes, bytes]:
@@ -44,21 +47,18 @@ def decode(data: bytes) -> tuple[bytes, bytes]:
 
     Raises ValueError when `data` does not begin with an encoding.
     """
-    parts = []
-    position = 0
-    while True:
-        group = data[position : position + _GROUP + 1]
-        if len(group) <= _GROUP:
-            raise ValueError("the memcomparable key is truncated")
-        position += _GROUP + 1
-        padding = 0xFF - group[_GROUP]
-        if padding == 0:
-            parts.append(group[:_GROUP])
-            continue
-        if padding > _GROUP or group[_GROUP - padding : _GROUP].strip(b"\x00"):
-            raise ValueError("the memcomparable key has wrong padding")
-        parts.append(group[: _GROUP - padding])
-        return b"".join(parts), data[position:]
+    markers = data[_GROUP :: _GROUP + 1]
+    from_last = markers.lstrip(b"\xff")
+    if not from_last:
+        raise ValueError("the memcomparable key is truncated")
+    # This is the position of the last group's marker.
+    end = (len(markers) - len(from_last)) * (_GROUP + 1) + _GROUP
+    padding = 0xFF - from_last[0]
+    if padding > _GROUP or data[end - padding : end].strip(b"\x00"):
+        raise ValueError("the memcomparable key has wrong padding")
+    plain = bytearray(data[: end - padding])
+    del plain[_GROUP :: _GROUP + 1]
+    return bytes(plain), data[end + 1 :]
 
 
 def decode_all(encodings: list[bytes]) -> list[bytes] | None:

@@ -117,6 +117,17 @@ def test_the_common_record_of_nine_bytes_of_start_ts(start_ts: int, value: bytes
     assert short_put_value(write.encode()) == value
 
 
+@given(st.integers(1 << 56, (1 << 63) - 1), st.none() | short_values, st.sampled_from([0, 1, 255, 256]))
+@example(1 << 56, b"S\xff\x01", 0)
+@example(1 << 56, b"", 255)
+def test_puts_of_long_values_and_of_restores(start_ts: int, value: bytes | None, source: int) -> None:
+    write = Write(WriteType.PUT, start_ts, value, txn_source=source)
+    assert decode_write(write.encode()) == write
+    if value is not None or source:
+        with pytest.raises(StorageError):
+            decode_write(write.encode()[:-1])
+
+
 @pytest.mark.long
 @given(locks())
 def test_lock_records_round_trip(lock: Lock) -> None:

@@ -24,6 +24,7 @@ from __future__ import annotations
 import dataclasses
 import enum
 import operator
+import re
 import struct
 from typing import Final
 
@@ -371,6 +372,8 @@ def decode_write(data: bytes) -> Write:
     value = short_put_value(data)
     if value is not None:
         return Write(WriteType.PUT, _nine_byte_start_ts(data), value)
+    if (write := _other_common_put(data)) is not None:
+        return write
     try:
         parser = Parser(data)
         kind = _WRITE_TYPES.get(parser.byte())
@@ -381,6 +384,26 @@ def decode_write(data: bytes) -> Write:
         return write
     except Damage as error:
         raise StorageError(f"damaged write record: {error}") from error
+
+
+_PUT_START_BYTES: Final = 10
+_is_put_start = re.compile(rb"P[\x80-\xff]{8}[\0-\x7f]").match
+_COMMON_SOURCES: Final = {b"": 0, b"S\xff\x01": 255}
+"""The ends of a record without a `txn_source`, and of one that a restore or a copy has written."""
+
+
+def _other_common_put(data: bytes) -> Write | None:
+    """Decode a PUT of a long value, or one of a restore. None: the record needs the parser."""
+    if not _is_put_start(data):
+        return None
+    value, end = None, _PUT_START_BYTES
+    if len(data) >= _OPENING_BYTES and data[end] == 0x76:  # v
+        end = _OPENING_BYTES + data[end + 1]
+        value = data[_OPENING_BYTES:end]
+    source = _COMMON_SOURCES.get(data[end:])
+    if source is None or end > len(data):
+        return None
+    return Write(WriteType.PUT, _nine_byte_start_ts(data), value, txn_source=source)
 
 
 def _parse_fields(write: Write, parser: Parser) -> None:
