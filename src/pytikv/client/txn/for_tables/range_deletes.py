@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
@@ -15,12 +16,27 @@ _MOST_BYTES: Final = 1 << 20
 def delete_first(txn: Transaction, start: bytes, end: bytes) -> list[bytes]:
     """Delete the first keys of `[start, end)`, up to the size limits of one transaction. Return them in order."""
     keys: list[bytes] = []
-    size = 0
-    for key, value in txn.scan(start, end, limit=_MOST_PAIRS):
-        keys.append(key)
-        size += len(key) + len(value)
-        if size >= _MOST_BYTES:
+    # The size of one pair shows how many to ask for. A whole page of large values would be read again by each call.
+    size, wanted = 0, 1
+    while wanted and size < _MOST_BYTES:
+        found = _sizes(txn.scan(start, end, limit=wanted), _MOST_BYTES - size)
+        keys += found
+        if len(found) < wanted or (start := keys[-1] + b"\0") == end:
             break
+        added = sum(found.values())
+        size += added
+        wanted = min(_MOST_PAIRS - len(keys), (_MOST_BYTES - size) * len(found) // max(added, 1) + 1)
     for key in keys:
         txn.delete(key)
     return keys
+
+
+def _sizes(pairs: Iterable[tuple[bytes, bytes]], most_bytes: int) -> dict[bytes, int]:
+    """Return the size of each pair by its key, up to the pair that reaches `most_bytes`."""
+    sizes: dict[bytes, int] = {}
+    for key, value in pairs:
+        sizes[key] = size = len(key) + len(value)
+        most_bytes -= size
+        if most_bytes <= 0:
+            break
+    return sizes
