@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from pytikv.errors import InvalidArgument
 from pytikv.files.csv_layout import DELIMITERS, ExpectedColumns, detect_layout, layout_without_header
-from pytikv.files.csv_rows import BadRow, CsvRecords, QuotedText, escapes_by_backslash, null_markers
+from pytikv.files.csv_rows import BadRow, CsvRecords, QuotedText, _Reader, escapes_by_backslash, null_markers
 from pytikv.files.csv_writer import CsvWriter
 from pytikv.files.opening import check_encoding
 from pytikv.files.readers import PairOptions, Row, open_source, read_rows
@@ -154,6 +154,27 @@ def test_written_lines_round_trip() -> None:
     line = CsvWriter(",", "").line(cells)
     ((_, found),) = records(line, width=8, nulls=null_markers(None))  # type: ignore[misc]  # a record
     assert [None if type(cell) is str and cell == "" else str(cell) for cell in found] == cells
+
+
+_CELLS = st.none() | st.sampled_from(["NULL", "null", r"\N", "-1"]) | st.text("a1é ,;\t\"'\\\r\n=", max_size=3)
+
+
+@given(st.lists(_CELLS, min_size=2, max_size=4), st.sampled_from([None, "", "a", r"\N"]), st.booleans())
+@example(["a", "NULL"], "", True)
+@example(["a", "=a", "", None, " "], "", True)
+def test_a_cell_is_written_the_same_beside_any_other(cells: list[str | None], null: str | None, marks: bool) -> None:
+    alone, beside = (CsvWriter(",", null, spreadsheet=marks) for _ in range(2))
+    assert alone.line(cells)[:-1] + ',","\n' == beside.line([*cells, ","])
+    assert alone.formulas == beside.formulas
+
+
+@given(st.lists(st.text("a, \0\x0b\x85\u2028\r\n", max_size=6), min_size=1, max_size=3))
+@example(["a,\0\r\n", "a,\x85\r", "a,a"])
+@example(["a\n", "\n"])
+@example(["a\ra\n"])
+def test_lines_without_quotes_are_split_as_the_csv_module_splits_them(lines: list[str]) -> None:
+    found = _Reader(iter(()), ",", by_backslash=False, skips_spaces=False)._split(lines)
+    assert found is None or found == list(csv.reader(lines, strict=True))
 
 
 def test_names_of_encodings() -> None:

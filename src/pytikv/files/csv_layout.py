@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import collections
 import csv
+import functools
 import itertools
 import re
 import unicodedata
@@ -285,8 +286,14 @@ def join_names(names: Sequence[str]) -> str:
 def match_names(names: Sequence[str], known: Sequence[str]) -> tuple[str, ...]:
     """Replace each name by the `known` name that differs from it only in case. Exact matches take precedence."""
     exact = set(names) & set(known)
-    by_form = {_normalized(name): name for name in known if name not in exact}
+    by_form = {form: name for form, name in _with_forms(tuple(known)) if name not in exact}
     return tuple(name if name in exact else by_form.get(_normalized(name), name) for name in names)
+
+
+# The search for the header matches many lines against the same names.
+@functools.lru_cache(16)
+def _with_forms(names: tuple[str, ...]) -> list[tuple[str, str]]:
+    return [(_normalized(name), name) for name in names]
 
 
 def _normalized(name: str) -> str:

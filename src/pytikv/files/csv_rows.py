@@ -216,15 +216,29 @@ class _Reader:
         return taken or first_lines(self._lines, count)
 
     def one_a_line(self, lines: list[str], width: int) -> list[list[str]] | None:
-        """Parse `lines` on the fast path. Return None unless each line is a complete record with `width` cells."""
+        """Parse `lines` on the fast path. Return None unless each line is a complete record with `width` cells.
+
+        This is only for files without padding and backslash escapes.
+        """
         try:
-            records = list(csv.reader(lines, **self._options))
+            records = self._split(lines) or list(csv.reader(lines, **self._options))
         except csv.Error:
             return None
         if len(records) != len(lines) or set(map(len, records)) != {width}:
             return None
         is_clear = all(map(str.strip, map(_first, records))) or all("".join(cells).strip() for cells in records)
         return records if is_clear or width == 1 else None
+
+    def _split(self, lines: list[str]) -> list[list[str]] | None:
+        """Split lines without quotes, several times faster than `csv.reader`. None: they need that reader."""
+        if '"' in "".join(lines):
+            return None
+        bare = [line.rstrip("\r\n") for line in lines]
+        text = "".join(bare)
+        if not all(bare) or "\n" in text or "\r" in text:
+            return None
+        delimiter = self._options["delimiter"]
+        return [line.split(delimiter) for line in bare]
 
 
 _first: Final = operator.itemgetter(0)

@@ -56,6 +56,7 @@ class CsvWriter:
         if spreadsheet:
             # A spreadsheet may split cells at the separator of its locale.
             special += ",;\t"
+        self._special = frozenset(special)
         self._must_quote = re.compile(f"[{re.escape(special)}]").search
         self._delimiter = delimiter
         self._null = null or ""
@@ -86,12 +87,20 @@ class CsvWriter:
         load rejects a row with an empty key.
         """
         is_alone = len(cells) == 1
-        written = [self._cell(text, is_alone) for text in cells]
+        if is_alone or self._may_need_quotes(cells):
+            written = [self._cell(text, is_alone) for text in cells]
+        else:
+            written = [text if text and text[0].isalnum() else self._cell(text, False) for text in cells]
         if key and not written[key[0]] and not any(written[at] for at in key):
             written[key[0]] = "NULL"
         if self._header.is_spelled_by(written):
             written = self._unlike_header(written)
         return self._delimiter.join(written) + "\n"
+
+    def _may_need_quotes(self, cells: Sequence[str | None]) -> bool:
+        """Return True if a cell has a special character or looks like null. This is faster than a test of each cell."""
+        texts = list(filter(None, cells))
+        return any(map("".join(texts).__contains__, self._special)) or not self._nulls.isdisjoint(texts)
 
     def _unlike_header(self, written: list[str]) -> list[str]:
         if '"' in "".join(written):

@@ -541,9 +541,10 @@ class RecordConverter(Generic[R]):
         held = self.to_builtins(record)
         if self.records.kind == "protobuf":
             held = self._scalars(record, [name for name in key if name not in held]) | held
+        texts = {name: _json(held[name]) for name in self.ambiguous if name in held}
         cells = [
-            _json(held[name]) if name in self.ambiguous and name in held else _cell(held.get(name))
-            for name in self.fields
+            value if type(value) is str or value is None else str(value) if type(value) is int else _json(value)
+            for value in map((held | texts).get, self.fields)
         ]
         if self.records.has_extras:
             cells.append(_json({name: held[name] for name in self.records.extras(record)}))
@@ -556,12 +557,6 @@ def _translated(read: Reader, translate: Translate, text: str) -> Any:
 
 def _each(read: Reader, texts: Sequence[str]) -> list[Any]:
     return list(map(read, texts))
-
-
-def _cell(value: Any) -> str | None:
-    if type(value) is int:
-        return str(value)
-    return value if value is None or isinstance(value, str) else _json(value)
 
 
 # With options, `json.dumps` would create an encoder for each value.
