@@ -247,15 +247,21 @@ def _group_commit(w: World) -> Iterator[Any]:
     return (group.run(awaited if _is_async(w) else blocking, w.pairs[n][0]) for n in w.picked)
 
 
+_PAIRS: Final = {"prefix": b"k/", "kind": "txn"}
 _OTHERS: Final = [
     Case("Counter", "write one", _count),
     Case("Sequence", "write one", _number),
     Case("Lease", "write one", _lease),
     Case("GroupCommit", "write one", _group_commit),
-    Case("backup", "read all", lambda w: _in_thread(w, backup.backup, w.url, w.folder / "backup", prefix=b"k/")),
+    Case("backup", "read all", lambda w: _in_thread(w, backup.backup, w.url, w.folder / "backup", **_PAIRS)),
+    Case(
+        "backup of raw keys",
+        "raw: read all with expiry",
+        lambda w: _in_thread(w, backup.backup, w.raw_url, w.folder / "raw backup", prefix=b"k/", kind="raw"),
+    ),
     Case("verify", "read all", lambda w: _in_thread(w, backup.verify, w.folder / "backup")),
     Case("restore", "write all", lambda w: _in_thread(w, backup.restore, w.folder / "backup", w.url, replace=True)),
-    Case("copy", "write all", lambda w: _in_thread(w, backup.copy, w.url, f"embedded://{w.folder}/copy", prefix=b"k/")),
+    Case("copy", "write all", lambda w: _in_thread(w, backup.copy, w.url, f"embedded://{w.folder}/copy", **_PAIRS)),
 ]
 
 CASES: Final = [*_KEYS, *_TABLES, *_OTHERS]

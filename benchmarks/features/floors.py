@@ -24,7 +24,15 @@ def cpu_s(work: Callable[[], object]) -> float:
 
 def measure(w: World) -> dict[str, float]:
     """Return the CPU time of each floor by its name. The stores of `w` must be empty."""
-    return _of_sqlite(w) | _of_plain_calls(w)
+    return _of_sqlite(w) | _of_plain_calls(w) | _of_raw_calls(w)
+
+
+def _of_raw_calls(w: World) -> dict[str, float]:
+    with pytikv.RawClient.connect(w.raw_url) as kv:
+        for chunk in w.chunks(w.pairs):
+            kv.batch_put(dict(chunk))
+        # TiKV needs one request for the TTL of each key.
+        return {"raw: read all with expiry": cpu_s(lambda: kv.batch_get_ttl(dict(kv.scan_prefix(b"k/"))))}
 
 
 def _of_sqlite(w: World) -> dict[str, float]:
