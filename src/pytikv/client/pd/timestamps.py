@@ -22,8 +22,7 @@ Sources: pd client/clients/tso; client-go oracle/oracles/pd.go.
 from __future__ import annotations
 
 import functools
-from types import CoroutineType
-from typing import Any, Final
+from typing import Final
 
 from google.protobuf.message import DecodeError
 
@@ -44,7 +43,7 @@ from pytikv.errors import (
     ServerError,
     TikvError,
 )
-from pytikv.observe.telemetry import as_step
+from pytikv.observe.telemetry import as_step, current_record
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.forks import notice_fork
 from pytikv.rt.interface import Runtime
@@ -92,40 +91,14 @@ class TsoClient:
         """The number of calls that wait for the next request."""
         return self._combiner.waiting
 
-    def get(self, deadline: float) -> CoroutineType[Any, Any, Timestamp]:
+    async def get(self, deadline: float, is_step: bool = False) -> Timestamp:
         """Return a new timestamp that is larger than all earlier timestamps.
 
-        Raises ConnectionFailed if PD cannot be reached in time, and ServerError if PD's time went back.
+        Raises ConnectionFailed if PD cannot be reached in time, and ServerError if PD's time went back. `is_step`: the
+        wait is already being recorded as a step of the call.
         """
-        return as_step(self._rt.now, "tso", "wait", self._submit(deadline))
-
-    async def low_resolution(self, max_age_s: float, deadline: float) -> Timestamp:
-        """Return a timestamp that is at most `max_age_s` old, if possible from memory."""
-        notice_fork()
-        timestamp, at = self._latest
-        if self._rt.now() - at <= max_age_s:
-            return timestamp
-        return await self.get(deadline)
-
-    async def validate_read_ts(self, read_ts: int, deadline: float) -> None:
-        """Raise InvalidArgument if `read_ts` is in the future, where repeated reads could return different data.
-
-        The largest 64-bit number means "the latest" and is valid.
-        """
-        if read_ts == MAX_TIMESTAMP or 0 <= read_ts <= self._latest[0]:
-            return
-        if not 0 <= read_ts <= _MAX_INT64:
-            raise InvalidArgument(f"{read_ts} is not a timestamp")
-        current = await self.get(deadline)
-        if read_ts > current:
-            raise InvalidArgument(f"the read timestamp {read_ts} is in the future: PD's time is {int(current)}")
-
-    def close(self) -> None:
-        """Close the stream. May be called again."""
-        self._stream.close()
-        self._combiner.close()
-
-    async def _submit(self, deadline: float) -> Timestamp:
+        if current_record() is not None and not is_step:
+            return await as_step(self._rt.now, "tso", "wait", self.get(deadline, is_step=True))
         backoffer: Backoffer | None = None
         while True:
             kind: BackoffKind | None = None
@@ -171,6 +144,32 @@ class TsoClient:
                 backoffer.note(cause)
             else:
                 await backoffer.backoff(kind or backoff.PD_RPC, cause)
+
+    async def low_resolution(self, max_age_s: float, deadline: float) -> Timestamp:
+        """Return a timestamp that is at most `max_age_s` old, if possible from memory."""
+        notice_fork()
+        timestamp, at = self._latest
+        if self._rt.now() - at <= max_age_s:
+            return timestamp
+        return await self.get(deadline)
+
+    async def validate_read_ts(self, read_ts: int, deadline: float) -> None:
+        """Raise InvalidArgument if `read_ts` is in the future, where repeated reads could return different data.
+
+        The largest 64-bit number means "the latest" and is valid.
+        """
+        if read_ts == MAX_TIMESTAMP or 0 <= read_ts <= self._latest[0]:
+            return
+        if not 0 <= read_ts <= _MAX_INT64:
+            raise InvalidArgument(f"{read_ts} is not a timestamp")
+        current = await self.get(deadline)
+        if read_ts > current:
+            raise InvalidArgument(f"the read timestamp {read_ts} is in the future: PD's time is {int(current)}")
+
+    def close(self) -> None:
+        """Close the stream. May be called again."""
+        self._stream.close()
+        self._combiner.close()
 
     def _backoffer(self, deadline: float) -> Backoffer:
         return Backoffer(self._rt, deadline, self._rules)

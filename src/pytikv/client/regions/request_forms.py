@@ -50,15 +50,14 @@ def _takes_shared_lock(request: kvrpcpb.PessimisticLockRequest) -> bool:
 
 
 def _prewrites_shared_lock(request: kvrpcpb.PrewriteRequest) -> bool:
-    # Only pessimistic transactions have shared locks, so the others skip the loop.
-    return request.for_update_ts != 0 and any(mutation.op == kvrpcpb.SharedLock for mutation in request.mutations)
+    return any(mutation.op == kvrpcpb.SharedLock for mutation in request.mutations)
 
 
 def _checks_constraint(request: kvrpcpb.PrewriteRequest) -> bool:
-    return request.for_update_ts != 0 and kvrpcpb.PrewriteRequest.DO_CONSTRAINT_CHECK in request.pessimistic_actions
+    return kvrpcpb.PrewriteRequest.DO_CONSTRAINT_CHECK in request.pessimistic_actions
 
 
-FORMS: Final[dict[str, Sequence[Form]]] = {
+_FORMS: Final[dict[str, Sequence[Form]]] = {
     rpcs.KV_PESSIMISTIC_LOCK.name: (
         Form(Feature.SHARED_LOCKS, _takes_shared_lock),
         Form(Feature.FORCE_LOCK, _forces_lock, optional_field="wake_up_mode"),
@@ -74,6 +73,14 @@ FORMS: Final[dict[str, Sequence[Form]]] = {
     rpcs.KV_BUFFER_BATCH_GET.name: (Form(Feature.PIPELINED, _always),),
 }
 """The forms of each RPC, by its name."""
+
+
+def possible_forms(rpc: rpcs.Rpc, request: Any) -> Sequence[Form]:
+    """Return the forms that a request may have."""
+    # The most frequent write, an optimistic prewrite, has none.
+    if rpc is rpcs.KV_PREWRITE and not request.for_update_ts:
+        return ()
+    return _FORMS.get(rpc.name, ())
 
 
 async def fit_to_stores(request: Any, forms: Sequence[Form], stores: StoreCache, deadline: float) -> None:

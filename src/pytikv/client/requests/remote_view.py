@@ -134,7 +134,8 @@ class RemoteView:
         if call.context is not None or self._ambient() is not None or current_limits.get() is not None:
             return False
         # With a single attempt in a call, the fast path would end the call by its own deadline.
-        return self._contexts.usual_s < min(self.config.timeout, call.backoffer.deadline - self._now())
+        usual_s = self._contexts.usual_s
+        return usual_s < self.config.timeout and usual_s < call.backoffer.deadline - self._now()
 
     @overload
     async def _send(

@@ -27,7 +27,7 @@ from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.pieces import first_piece
 from pytikv.client.regions.features import Feature
 from pytikv.client.regions.replica_selector import is_tiflash
-from pytikv.client.regions.request_forms import FORMS, fit_to_stores
+from pytikv.client.regions.request_forms import fit_to_stores, possible_forms
 from pytikv.client.regions.stores import CachedStore
 from pytikv.client.requests.call import Call
 from pytikv.client.requests.cluster import Cluster, cluster_config, connect_cluster
@@ -209,7 +209,7 @@ class RemoteTxn(RemoteView):
     async def send(
         self, rpc: Rpc, region: Any, request: Message, call: Call, context: RequestContext = DEFAULT_CONTEXT
     ) -> Any:
-        for form in FORMS.get(rpc.name, ()):
+        for form in possible_forms(rpc, request):
             if form.is_used(request):
                 await fit_to_stores(request, (form,), self._cluster.stores, call.backoffer.deadline)
         extra = NO_EXTRA if context is DEFAULT_CONTEXT else self._extra(context)
