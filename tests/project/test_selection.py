@@ -57,13 +57,18 @@ def test_property(number):
     log("example")
 """
 OUTLASTS_A_CRASH = """
-import os
+import os, pytest
 from tests.support.waiting import until
+
+@pytest.fixture
+def bad_teardown():
+    yield
+    raise ValueError
 
 def test_waits():
     until(lambda: os.path.exists("replaced"))
 
-def test_last():
+def test_last(bad_teardown):
     pass
 """
 NOTES_THE_REPLACEMENT = """
@@ -148,8 +153,8 @@ def test_the_other_workers_go_on_after_a_crash_in_the_last_test_of_a_share(tmp_p
     (tmp_path / "sample" / "test_a.py").write_text("import os\ndef test_crash(): os._exit(1)\n")
     (tmp_path / "sample" / "test_b.py").write_text(OUTLASTS_A_CRASH)
     (tmp_path / "conftest.py").write_text(NOTES_THE_REPLACEMENT)
-    plugins = ["-ptests.support.selection", "-ptests.support.worker_shares"]
+    plugins = ["-ptests.support.selection", "-ptests.support.worker_shares", "-ptests.support.packed_reports"]
     command = [sys.executable, "-m", "pytest", *plugins, "-n2"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
     assert done.returncode == pytest.ExitCode.TESTS_FAILED
-    assert "1 failed, 2 passed" in done.stdout
+    assert "1 failed, 2 passed, 1 error" in done.stdout
