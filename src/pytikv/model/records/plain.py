@@ -272,7 +272,7 @@ class _Sorter:
         self._library = library
         self._arms = [arm for hint in hints for arm in _stored_arms(hint)]
         self.is_needed = any(_has_number_keys(inner) for arm in self._arms for inner in reachable(arm))
-        self._maps = [arm for arm in self._arms if is_a(arm, Mapping)]
+        self._maps = [arm for arm in self._arms if self.is_needed and is_a(arm, Mapping)]
         self._is_numbered = bool(self._maps) and all(map(_has_number_keys, self._maps))
         self._split = library.Decoder(dict[Any, msgspec.Raw] | list[msgspec.Raw]).decode
 
@@ -323,6 +323,6 @@ def _stored_arms(hint: Any) -> list[Any]:
 def _has_number_keys(arm: Any) -> bool:
     arguments = typing.get_args(arm)
     # The order of an OrderedDict is part of its value.
-    if not is_a(arm, Mapping) or is_a(arm, collections.OrderedDict) or not arguments:
+    if not arguments or not is_a(arm, Mapping) or is_a(arm, collections.OrderedDict):
         return False
     return all(is_a(key, (int, float, decimal.Decimal)) for key in arms(arguments[0]))
