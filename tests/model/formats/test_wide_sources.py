@@ -10,11 +10,18 @@ import pytest
 from pytikv.errors import IncompleteWrite, InvalidArgument
 from pytikv.model import Table
 from pytikv.model.bulk import load
+from tests.support.selection import is_quick_run
 
 WIDTH = 60_000
 NAMES = [f"c{at}" for at in range(WIDTH)]
 Row = dataclasses.make_dataclass("Row", [("id", int)])
 TABLE = Table("row", Row, key="id")
+
+
+@pytest.fixture
+def names(pytestconfig):
+    """`make test` uses the full width only once. A tenth still makes a line of JSON longer than one read."""
+    return NAMES[:6000] if is_quick_run(pytestconfig) else NAMES
 
 
 def source_of(kind, folder, names=NAMES):
@@ -31,14 +38,14 @@ def source_of(kind, folder, names=NAMES):
 
 
 @pytest.mark.parametrize("kind", ["csv", "lines.csv", "jsonl", "mapping", "arrow"])
-def test_unknown_columns_get_one_error(db, tmp_path, kind):
-    with pytest.raises(IncompleteWrite, match="'c18', 'c19' and 59,980 more, which the class would drop"):
-        load(db, TABLE, source_of(kind, tmp_path))
+def test_unknown_columns_get_one_error(db, tmp_path, kind, names):
+    with pytest.raises(IncompleteWrite, match=f"'c18', 'c19' and {len(names) - 20:,} more, which the class would drop"):
+        load(db, TABLE, source_of(kind, tmp_path, names))
 
 
-def test_columns_without_a_name_get_one_error(db, tmp_path):
+def test_columns_without_a_name_get_one_error(db, tmp_path, names):
     with pytest.raises(IncompleteWrite, match="the source has values in a column without a name, which"):
-        load(db, TABLE, source_of("csv", tmp_path, [""] * WIDTH))
+        load(db, TABLE, source_of("csv", tmp_path, [""] * len(names)))
 
 
 def test_a_load_refuses_briefly_and_drops_what_it_is_told_to(db, tmp_path):
@@ -50,9 +57,10 @@ def test_a_load_refuses_briefly_and_drops_what_it_is_told_to(db, tmp_path):
     assert (report.rows, report.notes) == (1, [])
 
 
-def test_errors_in_a_wide_header_are_brief(db, tmp_path):
-    with pytest.raises(InvalidArgument, match="contains the column 'c59999' twice"):
-        load(db, TABLE, source_of("csv", tmp_path, [*NAMES, NAMES[-1]]))
-    (path := tmp_path / "other.csv").write_text(",".join(NAMES) + "\n")
-    with pytest.raises(InvalidArgument, match=r"needs the column 'id', but the columns are c0, .* c19 and 59,980 more"):
+def test_errors_in_a_wide_header_are_brief(db, tmp_path, names):
+    with pytest.raises(InvalidArgument, match=f"contains the column '{names[-1]}' twice"):
+        load(db, TABLE, source_of("csv", tmp_path, [*names, names[-1]]))
+    (path := tmp_path / "other.csv").write_text(",".join(names) + "\n")
+    message = rf"needs the column 'id', but the columns are c0, .* c19 and {len(names) - 20:,} more"
+    with pytest.raises(InvalidArgument, match=message):
         load(db, TABLE, path, drop_columns=True)
