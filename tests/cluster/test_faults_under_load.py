@@ -139,6 +139,7 @@ def test_a_partition_and_then_a_crash_of_everything_with_torn_logs():
 
 
 @pytest.mark.long
+@pytest.mark.breaks_connections  # a store stops by itself if the system refuses its writes
 def test_full_disks():
     with under_load() as (cluster, load):
         for store in cluster.stores:

@@ -273,7 +273,7 @@ def test_outcomes_hold_when_the_server_is_killed(start_server: Callable[..., Any
 # --- a server that says nothing ---------------------------------------------------------------------------------------
 
 TIMEOUT_S = 0.2
-ENDLESS = dict.fromkeys(["timeout", "rpc_timeout", "connect_timeout", "pd_timeout"], 3600)
+ENDLESS = dict.fromkeys(["timeout", "rpc_timeout", "connect_timeout", "pd_timeout", "keepalive_time"], 3600)
 
 
 @pytest.mark.long
@@ -284,9 +284,9 @@ def test_nothing_outlasts_its_time(start_server: Callable[..., Any]) -> None:
     with pytikv.TransactionClient.connect(url, api_version=2) as made, made.begin() as txn:
         txn.put(b"k", b"v")
     db = pytikv.TransactionClient.connect(url, api_version=2, **ENDLESS)
-    snapshot = db.snapshot()
     # After this read, the region is known, and later reads take the fast path.
-    snapshot.get(b"other")
+    db.snapshot().get(b"other")
+    snapshot = db.with_options(timeout=TIMEOUT_S).snapshot(db.current_timestamp())
 
     def begun(**options: Any) -> pytikv.Transaction:
         txn = db.begin(**options)
@@ -348,7 +348,7 @@ def test_nothing_outlasts_its_time(start_server: Callable[..., Any]) -> None:
         else:
             assert isinstance(error, pytikv.ConnectionFailed | pytikv.DeadlineExceeded), (name, error)
     assert two_pc.outcome is Outcome.NOT_APPLIED
-    with pytikv.TransactionClient.connect(url, api_version=2) as again, again.begin() as txn:
+    with pytikv.TransactionClient.connect(url, api_version=2, timeout=100) as again, again.begin() as txn:
         txn.put(b"held", b"free")
 
 
