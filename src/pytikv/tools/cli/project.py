@@ -13,6 +13,7 @@ import typer
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
+from pytikv.tools.cli.short_runs import expect_finalizers
 
 _KEYS: Final = ("folder", "tables")
 
@@ -76,6 +77,7 @@ def folder_of(given: str | None) -> Path:
     if found is None or not found.value:
         advice = 'add --folder, or set folder = "shop/migrations" under [tool.pytikv] in pyproject.toml'
         raise Failure("no folder of migrations was specified", advice=advice, code=USAGE)
+    expect_finalizers()
     _import_from(found.root)
     return found.root / found.value
 

@@ -10,6 +10,7 @@ import contextlib
 import gc
 import io
 import socket
+import threading
 import types
 from collections.abc import Sequence
 from typing import Final
@@ -30,6 +31,8 @@ _LIKE_APPLICATIONS: Final = ("bench", "demo", "shell")
 _WITHOUT_DATA: Final = (socket.socket, types.CoroutineType)
 """The finalizers of these classes have no data to save."""
 
+_has_user_code: Final = threading.Event()
+
 
 def tune_collector(words: Sequence[str]) -> None:
     """Set up the collector for the command that `words` begin with. This affects the whole process."""
@@ -40,19 +43,29 @@ def tune_collector(words: Sequence[str]) -> None:
     atexit.register(_skip_last_collection)
 
 
+def expect_finalizers() -> None:
+    """Call this before importing the user's code, which may leave files open that must be flushed at the exit."""
+    _has_user_code.set()
+
+
 def age_imports() -> None:
     """In a short command, move all objects to the oldest generation. Call this before connecting.
 
     Closing an embedded store collects the youngest generation, which would otherwise hold all imported modules.
     """
-    if gc.get_threshold()[0] == _SHORT_THRESHOLD:
+    if _is_short_run():
         gc.freeze()
         gc.unfreeze()
 
 
+def _is_short_run() -> bool:
+    return gc.get_threshold()[0] == _SHORT_THRESHOLD
+
+
 def _skip_last_collection() -> None:
     """Leave all objects to the operating system, unless one needs its finalizer, such as a file that is still open."""
-    objects = gc.get_objects()
+    # A short command itself leaves nothing open, and the search would take a twentieth of its time.
+    objects = [] if _is_short_run() and not _has_user_code.is_set() else gc.get_objects()
     # These objects include the user's, whose attributes may raise anything. Python then collects as usual.
     with contextlib.suppress(Exception):
         classes = {cls for cls in set(map(type, objects)) if hasattr(cls, "__del__")}
