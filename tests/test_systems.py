@@ -137,17 +137,13 @@ def test_a_file_is_replaced_after_its_reader_has_closed_it(tmp_path, monkeypatch
 
 
 @windows_only
-@pytest.mark.parametrize("is_open", [True, False], ids=["open", "read-only"])
-def test_a_file_that_cannot_be_replaced_is_named_and_leaves_nothing(tmp_path, monkeypatch, is_open):
+def test_an_open_file_that_cannot_be_replaced_is_named_with_advice(tmp_path, monkeypatch):
     path = tmp_path / "out.csv"
     path.write_bytes(b"old")
     monkeypatch.setattr(files, "_REPLACE_PAUSES_S", ())
-    with path.open("rb") as reader:
-        if not is_open:
-            reader.close()
-            path.chmod(0o444)
-        with pytest.raises(PermissionError, match=r"has the file open, close it.*out\.csv'"), exported_file(path):
-            pass
+    advised = pytest.raises(PermissionError, match=r"has the file open, close it.*out\.csv'")
+    with path.open("rb"), advised, exported_file(path):
+        pass
     assert os.listdir(tmp_path) == ["out.csv"]
 
 

@@ -159,8 +159,6 @@ class Clock:
 
     def install(self, *modules, at=0.0):
         self.now = at
-        # On Windows, a pause would be cut into slices by the real clock.
-        self._monkeypatch.setattr("pytikv.rt.interruptible.longest_block_s", lambda: math.inf)
         for module in modules:
             self._monkeypatch.setattr(module, "time", self, raising=False)
             self._monkeypatch.setattr(module, "monotonic", self.time, raising=False)
@@ -174,4 +172,6 @@ class Clock:
 
 @pytest.fixture
 def clock(monkeypatch):
+    # On Windows, a pause would be cut into slices by the real clock.
+    monkeypatch.setattr("pytikv.rt.interruptible.longest_block_s", lambda: math.inf)
     return Clock(monkeypatch)

@@ -282,6 +282,7 @@ def test_verify_keeps_the_rate_and_tells_the_time_left(data, folder, monkeypatch
             return False
 
     monkeypatch.setattr(job, "monotonic", lambda: clock[0])
+    monkeypatch.setattr(job.interruptible, "monotonic", lambda: clock[0])
     monkeypatch.setattr(job, "threading", type("Threading", (), {"Event": Waits, "Lock": threading.Lock}))
     source = data.new()
     data.put(source, {bytes([n]): b"x" * 99 for n in range(200)})

@@ -17,6 +17,7 @@ from pytikv.backup.folder.known_hosts import trusted_keys
 from tests.backup.following import restored, running
 from tests.backup.sftp_server import OPTIONS, SftpServer
 from tests.backup.written_logs import KEY, diary
+from tests.support.windows import posix_only
 
 __all__ = ["diary"]
 
@@ -158,6 +159,7 @@ def test_the_forms_of_known_hosts(lines, is_trusted):
 
 
 @pytest.mark.parametrize("has_modes", [True, False])
+@posix_only("files on Windows have no POSIX permissions")
 def test_others_cannot_read_new_files_if_the_server_has_modes(server, remote, folder, has_modes):
     server.has_modes = has_modes
     remote.create()

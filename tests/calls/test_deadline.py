@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import contextvars
 import math
-import time
 
 import pytest
 from hypothesis import given
@@ -14,7 +13,7 @@ from hypothesis import strategies as st
 
 from pytikv.calls.current import context, current_deadline, deadline, effective, import_for_call
 from pytikv.errors import InvalidArgument
-from pytikv.rt.clock import ambient_clock
+from pytikv.rt.clock import ambient_clock, monotonic
 
 
 def test_none_by_default() -> None:
@@ -24,7 +23,7 @@ def test_none_by_default() -> None:
 
 def test_a_deadline_limits_calls_in_its_block() -> None:
     with deadline(1000.0):
-        now = time.monotonic()
+        now = monotonic()
         assert now < effective(now, 5000.0) <= now + 1000.0
         assert effective(now, 0.1) == now + 0.1
     assert current_deadline() is None
@@ -80,10 +79,10 @@ def test_one_object_is_for_one_block() -> None:
 
 
 def test_a_reserve_is_kept_for_the_caller() -> None:
-    before = time.monotonic()
+    before = monotonic()
     with deadline(1.0, reserve=0.25):
         outer = current_deadline()
-        assert before <= outer - 0.75 <= time.monotonic()
+        assert before <= outer - 0.75 <= monotonic()
         with deadline(10.0, reserve=0.25):
             assert current_deadline() == outer - 0.25
         with deadline(math.inf, reserve=0.25):

@@ -170,7 +170,7 @@ def test_a_line_feed_is_text_where_rows_end_in_crlf():
 
 
 def streamed(path, text, **options):
-    path.write_text(text)
+    path.write_bytes(text.encode())
     with contextlib.closing(open_source(str(path))) as stream:
         stream.again = None
         return "".join(as_plain_csv(stream, DialectOptions(**options), lambda _: None).lines())

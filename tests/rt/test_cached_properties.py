@@ -25,5 +25,7 @@ def test_two_threads_compute_a_property_at_once():
 
 def test_the_source_uses_no_other_cached_property():
     pattern = re.compile(r"@functools\.cached_property|from functools import .*cached_property")
-    users = [path.name for path in Path(pytikv.__file__).parent.rglob("*.py") if pattern.search(path.read_text())]
+    users = [
+        path.name for path in Path(pytikv.__file__).parent.rglob("*.py") if pattern.search(path.read_text("utf-8"))
+    ]
     assert users == ["properties.py"]

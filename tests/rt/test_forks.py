@@ -8,8 +8,10 @@ import pytest
 from pytikv.rt import forks
 from pytikv.rt.locks import mutex
 from tests.support.forking import forked, start_child
+from tests.support.windows import posix_only
 
 
+@posix_only("Windows cannot fork")
 def test_the_thread_that_forks_keeps_its_locks_and_others_lose_theirs():
     mine, others = mutex(), mutex()
     is_held, is_forked = threading.Event(), threading.Event()

@@ -23,6 +23,7 @@ from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.shared import SharedFuture
 from tests.support.runtimes import Collector, Echo, serving
 from tests.support.waiting import until
+from tests.support.windows import posix_only
 
 
 async def returns(value: Any) -> Any:
@@ -452,6 +453,7 @@ def test_calls_wait_for_other_threads_although_too_many_files_are_open(monkeypat
         wait_for_another_thread(caller)
 
 
+@posix_only("Windows has no /dev/fd")
 def test_ended_threads_keep_no_descriptors() -> None:
     """Programs with many threads or greenlets may disable the garbage collector, or have it run rarely."""
     gc.collect()

@@ -70,11 +70,16 @@ def pytest_configure(config: pytest.Config) -> None:
             raise ValueError(f"Unsupported signal: {number}")
 
     patch.setattr(os, "kill", kill)
-    patch.setattr(os, "symlink", lambda *_, **__: pytest.skip("a link needs a privilege on Windows, and Wine has none"))
+    patch.setattr(os, "symlink", _refuse_link)
     # Wine shows Linux's /proc. The leak guard would read each descriptor twice for each test, and find no socket.
     patch.setattr("pytikv.testing.leaks._open_sockets", set)
     patch.setattr(typer.testing, "_NamedTextIOWrapper", _CommandStream)
     config.pluginmanager.register(_Skipper())
+
+
+def _refuse_link(*_: object, **__: object) -> None:
+    """Windows asks for a privilege, and Wine only pretends. pytest itself tries to create links, and ignores errors."""
+    raise NotImplementedError("a test with a symbolic link needs Linux or macOS")
 
 
 class _CommandStream(typer.testing._NamedTextIOWrapper):

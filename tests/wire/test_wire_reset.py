@@ -8,6 +8,7 @@ import pytest
 
 from pytikv.wire.channel import ChannelConfig
 from pytikv.wire.errors import RpcError
+from tests.support.windows import IS_WINDOWS
 from tests.wire.channels import run_on
 
 REQUESTS = {
@@ -20,7 +21,13 @@ def is_reset_by(kind, body, config=None):
     """Run `body` against a server that never responds, and return whether the server saw a reset."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         run_on(kind, listener.getsockname()[1], body, config=config)
-        with listener.accept()[0] as connection:
+        try:
+            connection, _ = listener.accept()
+        except OSError:
+            # Windows reports the reset already here.
+            assert IS_WINDOWS
+            return True
+        with connection:
             connection.settimeout(60)
             try:
                 while connection.recv(1 << 16):
