@@ -112,9 +112,9 @@ def test_only_the_content_of_an_existing_file_is_replaced(tmp_path):
     assert (link.is_symlink(), path.stat().st_mode & 0o777, read_back(path)) == (True, 0o600, PAIRS)
 
 
-@pytest.mark.parametrize("make", [os.mkfifo, os.mkdir])
+@pytest.mark.parametrize("make", ["mkfifo", "mkdir"])
 def test_a_target_that_is_no_file_is_refused(tmp_path, make):
-    make(tmp_path / "out.csv")
+    getattr(os, make)(tmp_path / "out.csv")
     with pytest.raises(InvalidArgument, match="not a regular file"):
         dump(PAIRS, str(tmp_path / "out.csv"))
 

@@ -40,6 +40,7 @@ from tests.support.executors import Elsewhere
 from tests.support.paths import ROOT
 from tests.support.table_parts import catalog_key_of, inner_table, layout_of, row_key_of
 from tests.support.waiting import until
+from tests.support.windows import posix_only
 
 __all__ = ["filled", "place", "served"]
 
@@ -370,8 +371,8 @@ def test_a_backfill_continues_after_a_worker_was_killed(served, tmp_path):
 
 
 @pytest.mark.long(on_tikv=True)
-@pytest.mark.parametrize(("job", "number"), [("build", signal.SIGKILL), ("backfill", signal.SIGINT)])
-def test_the_workers_end_with_their_caller_and_the_job_continues(served, job, number):
+@pytest.mark.parametrize("job", ["build", pytest.param("backfill", marks=posix_only("it sends Ctrl-C"))])
+def test_the_workers_end_with_their_caller_and_the_job_continues(served, job):
     def has_ended(process):
         with contextlib.suppress(psutil.NoSuchProcess):
             return process.status() == psutil.STATUS_ZOMBIE
@@ -381,7 +382,10 @@ def test_the_workers_end_with_their_caller_and_the_job_continues(served, job, nu
     with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as caller:
         assert any(int(line) >= 10 for line in caller.stdout)
         workers = psutil.Process(caller.pid).children()
-        caller.send_signal(number)
+        if job == "build":
+            caller.kill()
+        else:
+            caller.send_signal(signal.SIGINT)
     until(lambda: all(map(has_ended, workers)))
     assert 10 <= stored_jobs(served)[0].units < ROWS
     if job == "build":

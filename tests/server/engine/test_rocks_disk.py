@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import resource
 import signal
 import stat
 import subprocess
@@ -290,6 +289,7 @@ def test_damaged_or_missing_rocksdb_files(tmp_path: Path, pattern: str) -> None:
 
 @pytest.mark.long
 def test_a_full_disk_makes_the_engine_read_only(tmp_path: Path) -> None:
+    resource = pytest.importorskip("resource")
     child = run_child(
         """
         import os, resource, signal, sys

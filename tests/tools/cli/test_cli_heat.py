@@ -6,7 +6,6 @@ import dataclasses
 import itertools
 import json
 import os
-import pty
 import re
 import shlex
 import signal
@@ -223,7 +222,7 @@ def test_the_live_view_ends_with_the_advice_and_the_page(new_place, tmp_path, en
     with place.connect() as db:
         write(db, Table("order", Order, key="id", index=["day"]), range(50))
     place.server.server.report_traffic(2.0)
-    screen, terminal = pty.openpty()
+    screen, terminal = os.openpty()
     # Tests that run as a background job would pass on that SIGINT is ignored.
     program = "import signal; signal.signal(2, signal.default_int_handler); from pytikv.tools.cli import main; main()"
     command = [sys.executable, "-c", program, "heat", "--url", place.url, "--html", str(path)]

@@ -5,7 +5,6 @@ import datetime
 import gc
 import json
 import os
-import pty
 import select
 import subprocess
 import sys
@@ -152,7 +151,7 @@ def read_until(terminal, text):
 def test_on_a_terminal(options, prompt, tmp_path):
     command = [sys.executable, "-m", "pytikv", "shell", "--url", "embedded://:memory:?timeout=55", *options]
     environment = os.environ | {"TERM": "dumb", "IPYTHONDIR": str(tmp_path)}
-    ours, theirs = pty.openpty()
+    ours, theirs = os.openpty()
     with subprocess.Popen(command, stdin=theirs, stdout=theirs, stderr=theirs, env=environment) as process:
         try:
             assert read_until(ours, prompt).startswith(b"embedded://:memory:\r\ndb: ")
