@@ -307,7 +307,7 @@ def test_plain_data_for_programs(report: Report) -> None:
 def test_a_rich_console_shows_tables(report: Report) -> None:
     from rich.console import Console
 
-    console = Console(width=100, record=True, file=open("/dev/null", "w"))  # noqa: SIM115
+    console = Console(width=100, record=True, file=io.TextIOWrapper(io.BytesIO(), "cp1252"))
     with console.file:
         console.print(report)
     assert "KvPrewrite" not in (text := console.export_text())

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import dataclasses
 import html
-import sys
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
@@ -104,10 +103,10 @@ def bar(share: float, width: int) -> str:
 # --- in a terminal ----------------------------------------------------------------------------------------------------
 
 
-def for_stdout(text: str) -> str:
-    """Redraw the bars of a text in ASCII if standard output cannot encode them, as in a pipe on Windows."""
+def for_stream(text: str, stream: object) -> str:
+    """Redraw the bars of a text in ASCII if the stream's `encoding` lacks them, as that of a pipe on Windows does."""
     try:
-        _EIGHTHS.encode(getattr(sys.stdout, "encoding", None) or "utf-8")
+        _EIGHTHS.encode(getattr(stream, "encoding", None) or "utf-8")
     except (UnicodeEncodeError, LookupError):
         return text.translate(_IN_ASCII)
     return text

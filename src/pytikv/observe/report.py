@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import os
+import sys
 import textwrap
 from collections import defaultdict
 from collections.abc import Callable, Sequence
@@ -92,11 +93,11 @@ class Report:
         """Return text tables of at most `width` columns: parts, methods, stores, turns and serializable checks."""
         blocks = [self._headline()]
         blocks += ["\n".join(render(columns, rows, width)) for columns, rows in self._tables(width)]
-        return charts.for_stdout("\n\n".join(blocks))
+        return charts.for_stream("\n\n".join(blocks), sys.stdout)
 
     def flame(self, width: int = 100) -> str:
         """Return a text chart: the block, its methods, their steps and where that time went, longest first."""
-        return charts.for_stdout("\n".join(charts.bars(self._tree(), width)))
+        return charts.for_stream("\n".join(charts.bars(self._tree(), width)), sys.stdout)
 
     def save(self, path: str | os.PathLike[str]) -> None:
         """Write a self-contained HTML page with the chart and the tables. Raises OSError."""
@@ -127,9 +128,8 @@ class Report:
     def __str__(self) -> str:
         return self.table()
 
-    def __rich__(self) -> Any:
-        """Return the renderable for a rich console."""
-        from rich.console import Group
+    def __rich_console__(self, console: Any, options: Any) -> list[Any]:
+        """Return the renderables for a rich console."""
         from rich.table import Table
         from rich.text import Text
 
@@ -139,9 +139,9 @@ class Report:
             for column in columns:
                 table.add_column(column.title, justify="left" if column.is_text else "right")
             for row in rows:
-                table.add_row(*(Text(charts.for_stdout(cell)) for cell in row))
+                table.add_row(*(Text(charts.for_stream(cell, console)) for cell in row))
             shown.append(table)
-        return Group(*shown)
+        return shown
 
     # --- tables and the tree ------------------------------------------------------------------------------------------
 
