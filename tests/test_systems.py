@@ -22,6 +22,7 @@ from pytikv._support.daemon_threads import map_in_daemons
 from pytikv._support.signals import longest_block_s
 from pytikv.backup.job import Job
 from pytikv.cluster import ClusterError, LocalCluster
+from pytikv.cluster.binaries import find_binaries
 from pytikv.errors import ConfigError, StorageError
 from pytikv.files.raw_export import exported_file
 from pytikv.model.formats.sources.folders import folder_files
@@ -254,6 +255,8 @@ def test_a_table_passes_through_a_load_an_export_and_a_backup(tmp_path):
 def test_local_clusters_are_refused(run):
     with pytest.raises(ClusterError, match="need Linux or macOS"), LocalCluster():
         pass
+    with pytest.raises(ClusterError, match="need Linux or macOS"):
+        find_binaries()
     for word in ("up", "ps", "status", "down"):
         done = run("cluster", word)
         assert done.code != 0

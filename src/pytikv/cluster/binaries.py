@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from pytikv.cluster.errors import ClusterError
+from pytikv.cluster.home import require_posix
 from pytikv.cluster.members import Programs
 
 _Candidates = Iterator[tuple[str | Path, str | Path]]
@@ -30,6 +31,7 @@ def find_binaries(folder: str | None = None) -> Programs:
 
     Raises ClusterError, which says how to install them.
     """
+    require_posix()
     candidates = _installed() if folder is None else _in_folder(Path(folder).expanduser())
     for pd, store in candidates:
         if os.access(pd, os.X_OK) and os.access(store, os.X_OK):
