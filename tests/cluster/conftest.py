@@ -7,10 +7,14 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.windows import IS_WINDOWS
+
 
 @pytest.fixture(autouse=True)
 def home_of_clusters(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Keep the clusters of a test separate from the user's clusters."""
+    if IS_WINDOWS:
+        pytest.skip("local clusters need Linux or macOS")
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     return tmp_path / "pytikv" / "clusters"
 

@@ -357,7 +357,7 @@ def test_any_key_is_taken_out_of_a_text(start, end):
 
 
 def test_every_logger_of_the_library_hides_keys(caplog):
-    sources = [path.read_text() for path in Path(pytikv.__file__).parent.rglob("*.py")]
+    sources = [path.read_text("utf-8") for path in Path(pytikv.__file__).parent.rglob("*.py")]
     names = {name for text in sources for name in re.findall(r'getLogger\("(pytikv[^"]*)"\)', text)}
     # Simulations have no user's data.
     names.remove("pytikv.testing")

@@ -28,7 +28,7 @@ def reaches_into_a_table(line):
 @pytest.fixture(scope="module")
 def sources():
     paths = [path for path in (ROOT / "tests").rglob("*.py") if not path.samefile(__file__)]
-    return {path.relative_to(ROOT): path.read_text() for path in paths}
+    return {path.relative_to(ROOT): path.read_text("utf-8") for path in paths}
 
 
 def test_no_module_imports_another_test_file(sources):

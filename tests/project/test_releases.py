@@ -1,6 +1,7 @@
 """The version, the changelog and the list of releases agree, and each release is a commit that exists."""
 
 import re
+import shutil
 import subprocess
 
 import pytest
@@ -10,7 +11,7 @@ import pytikv
 from tests.support.paths import ROOT
 from tests.support.releases import RELEASES
 
-HEADINGS = re.findall(r"^## (.+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
+HEADINGS = re.findall(r"^## (.+)", (ROOT / "CHANGELOG.md").read_text("utf-8"), re.MULTILINE)
 VERSION = Version(pytikv.__version__)
 
 
@@ -19,6 +20,8 @@ def git():
     def run(*words):
         return subprocess.run(["git", *words], cwd=ROOT, capture_output=True, text=True, check=True).stdout.strip()
 
+    if not shutil.which("git"):
+        pytest.skip("git is not installed")
     if not (ROOT / ".git").exists() or run("rev-parse", "--is-shallow-repository") == "true":
         pytest.skip("this copy lacks the repository's history")
     return run
@@ -49,7 +52,7 @@ def test_only_one_commit_has_the_number_of_a_release(git):
 def test_no_page_names_an_older_release_as_the_one_to_install():
     """A release cannot contain its own commit, so any commit in an install line would be that of an older release."""
     pages = [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")]
-    pins = {pin for page in pages for pin in re.findall(r"git\+URL@?([\w.]*)", page.read_text())}
+    pins = {pin for page in pages for pin in re.findall(r"git\+URL@?([\w.]*)", page.read_text("utf-8"))}
     assert pins == {"COMMIT"}
-    readme = (ROOT / "README.md").read_text()
+    readme = (ROOT / "README.md").read_text("utf-8")
     assert [version for version, commit in RELEASES if version in readme or commit[:8] in readme] == []

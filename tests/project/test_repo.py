@@ -39,7 +39,9 @@ def breaches_of(text: str) -> Iterator[str]:
 
 @pytest.mark.long
 def test_sizes_and_docstrings() -> None:
-    assert [f"{path.relative_to(ROOT)}: {text}" for path in SOURCES for text in breaches_of(path.read_text())] == []
+    assert [
+        f"{path.relative_to(ROOT)}: {text}" for path in SOURCES for text in breaches_of(path.read_text("utf-8"))
+    ] == []
 
 
 def test_each_breach_of_a_size_is_found() -> None:
@@ -68,7 +70,7 @@ def test_the_package_is_pure_python() -> None:
 
 def test_no_machine_paths() -> None:
     for path in [*SOURCES, *(ROOT / "docs").rglob("*.md"), ROOT / "README.md"]:
-        assert not re.search(r"/work/|/root/", path.read_text()), path
+        assert not re.search(r"/work/|/root/", path.read_text("utf-8")), path
 
 
 def test_each_ignore_for_a_type_checker_has_its_code_and_a_reason() -> None:
@@ -78,7 +80,7 @@ def test_each_ignore_for_a_type_checker_has_its_code_and_a_reason() -> None:
     bare = [
         f"{path.relative_to(ROOT)}:{number}"
         for path in [*SOURCES, *others]
-        for number, line in enumerate(path.read_text().splitlines(), 1)
+        for number, line in enumerate(path.read_text("utf-8").splitlines(), 1)
         if ignore.search(line) and not explained.search(line)
     ]
     assert bare == [], "write it as `# type: ignore[code]  # reason`"
@@ -96,5 +98,5 @@ def test_the_tests_have_the_folders_of_the_source() -> None:
 
 def test_the_tests_share_helpers_only_by_imports() -> None:
     unwanted = re.compile(r"^\s*sys\.path\b|^(async )?def (until|eventually|wait_until)\(", re.MULTILINE)
-    found = [path.name for path in (ROOT / "tests").rglob("*.py") if unwanted.search(path.read_text())]
+    found = [path.name for path in (ROOT / "tests").rglob("*.py") if unwanted.search(path.read_text("utf-8"))]
     assert found == ["waiting.py"]

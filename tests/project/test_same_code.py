@@ -1,5 +1,6 @@
 """`tools/same_code.py` accepts changes to comments and docstrings, and no others."""
 
+import shutil
 import subprocess
 import sys
 
@@ -18,6 +19,8 @@ def fail():
 
 
 def git(folder, *arguments):
+    if not shutil.which("git"):
+        pytest.skip("git is not installed")
     identity = ["-c", "user.name=test", "-c", "user.email=test@example.invalid", "-c", "commit.gpgsign=false"]
     subprocess.run(["git", *identity, *arguments], cwd=folder, check=True, capture_output=True)
 

@@ -372,7 +372,7 @@ def test_an_error_of_the_sequence_ends_the_load(db):
 
 def test_a_load_counts_its_bytes_and_ends_at_its_first_bad_row(db, tmp_path):
     table, path = Table("price", Price, key="id"), tmp_path / "rows.csv"
-    size = path.write_text("id,amount\n1,1\nx,2\n3,3\n")
+    size = path.write_bytes(b"id,amount\n1,1\nx,2\n3,3\n")
     report = stopped_load(db, table, path)
     assert (report.rows, report.acknowledged, report.is_complete, report.notes) == (1, 1, False, [])
     report = load(db, table, path, max_errors=1)

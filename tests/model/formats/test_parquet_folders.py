@@ -16,6 +16,7 @@ from pytikv.model.bulk import load
 from pytikv.model.export import export
 from tests.model.formats.notes import notes_of
 from tests.support.load_reports import stopped_load
+from tests.support.windows import posix_only
 
 
 @dataclasses.dataclass
@@ -71,6 +72,7 @@ class Event:
 
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("writer", [by_pyarrow, by_polars, by_duckdb])
+@posix_only("Windows forbids a folder whose name ends with a dot")
 def test_values_of_every_type_come_back_from_nested_folders(db, tmp_path, writer):
     labels = ["007", "a/b=c", "50% + more", "%41", "Київ 😀", " x ", "_x", "..", "1.234", None]
     day, at = datetime.date(2026, 3, 4), datetime.datetime(2026, 3, 4, 9, 30, 15, 250)

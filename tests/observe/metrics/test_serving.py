@@ -20,6 +20,7 @@ from prometheus_client.parser import text_string_to_metric_families as parse_tex
 import pytikv
 from pytikv.errors import ConfigError, WrongType
 from pytikv.observe import metrics, telemetry
+from tests.support.windows import IS_WINDOWS
 
 OPENMETRICS = "application/openmetrics-text; version=1.0.0"
 
@@ -91,7 +92,8 @@ def test_a_server_outlives_its_client_and_frees_its_port() -> None:
 
 
 def test_a_port_in_use() -> None:
-    with metrics.serve() as server, pytest.raises(ConfigError, match=f"{server.port}: Address already in use"):
+    reason = "" if IS_WINDOWS else "Address already in use"
+    with metrics.serve() as server, pytest.raises(ConfigError, match=f"{server.port}: {reason}"):
         metrics.serve(port=server.port)
     with pytest.raises(ConfigError, match="cannot be served"):
         metrics.serve(port=70_000)

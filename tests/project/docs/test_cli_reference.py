@@ -22,7 +22,7 @@ Options = dict[str, str]
 
 def described() -> dict[str, Options]:
     """Return the options of each command according to the docs. `bench get|put` describes two commands."""
-    pages = "\n".join((REFERENCE / name).read_text() for name in ("cli.md", "cluster.md"))
+    pages = "\n".join((REFERENCE / name).read_text("utf-8") for name in ("cli.md", "cluster.md"))
     text = "\n".join(re.findall(r"^```text\n(.*?)^```$", pages, re.MULTILINE | re.DOTALL))
     found: dict[str, Options] = defaultdict(dict)
     for entry in re.split(r"^pytikv ", text, flags=re.MULTILINE)[1:]:

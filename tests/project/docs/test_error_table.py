@@ -15,7 +15,7 @@ PAGE = ROOT / "docs" / "reference" / "errors.md"
 
 
 def test_the_table_holds_every_error() -> None:
-    rows = dict(re.findall(r"^\| `([\w.]+)` \| (.*?) \|$", PAGE.read_text(), re.MULTILINE))
+    rows = dict(re.findall(r"^\| `([\w.]+)` \| (.*?) \|$", PAGE.read_text("utf-8"), re.MULTILINE))
     classes = {
         name: value
         for name in pytikv.__all__

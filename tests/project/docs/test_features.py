@@ -8,4 +8,4 @@ PAGE = ROOT / "docs" / "completeness.md"
 
 
 def test_no_row_only_says_yes() -> None:
-    assert re.findall(r"^.*\| yes \| *\|$", PAGE.read_text(), re.MULTILINE) == []
+    assert re.findall(r"^.*\| yes \| *\|$", PAGE.read_text("utf-8"), re.MULTILINE) == []

@@ -12,8 +12,8 @@ from packaging.utils import canonicalize_name
 
 from tests.support.paths import ROOT
 
-README = (ROOT / "README.md").read_text()
-PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+README = (ROOT / "README.md").read_text("utf-8")
+PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
 EXTRAS = re.compile(r"(?:pytikv|\"\.)\[([a-z0-9,]+)\]")
 OF_THE_USER = {"paramiko", "pydantic", "pydantic_core", "pytest"}
 """pytikv imports these only for a user who has them: for SFTP, for a model of pydantic, and as a plugin."""
@@ -68,7 +68,7 @@ def test_the_readme_first_installs_what_a_service_and_its_examples_need():
 
 @pytest.mark.long
 def test_the_extra_all_brings_what_any_part_needs():
-    source = "\n".join(path.read_text() for path in (ROOT / "src").rglob("*.py") if "_pb2" not in path.name)
+    source = "\n".join(path.read_text("utf-8") for path in (ROOT / "src").rglob("*.py") if "_pb2" not in path.name)
     asked_for = {extra for names in EXTRAS.findall(source) for extra in names.split(",")}
     assert {"demo", "backup", "arrow"} <= asked_for
     assert asked_for - {extra for name, extra in installed_by("all") if name == "pytikv"} == set()
@@ -85,7 +85,7 @@ def test_examples_start_servers_with_api_v2():
     found = [
         f"{page.relative_to(ROOT)}: {command}"
         for page in pages
-        for block in re.findall(r"^```(?:console|sh)\b.*?^```", page.read_text(), re.MULTILINE | re.DOTALL)
+        for block in re.findall(r"^```(?:console|sh)\b.*?^```", page.read_text("utf-8"), re.MULTILINE | re.DOTALL)
         for command in start.findall(block)
     ]
     assert found == []

@@ -11,7 +11,7 @@ PAGES = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("examples/*/
 
 @functools.cache
 def prose(page):
-    return FENCE.sub("", page.read_text())
+    return FENCE.sub("", page.read_text("utf-8"))
 
 
 def anchors(page):
@@ -35,6 +35,8 @@ def test_links_lead_to_a_page_and_a_heading():
 
 
 def test_the_pages_that_the_source_names_exist():
-    named = {name for path in ROOT.glob("src/**/*.py") for name in re.findall(r"docs/[\w/-]+\.md", path.read_text())}
+    named = {
+        name for path in ROOT.glob("src/**/*.py") for name in re.findall(r"docs/[\w/-]+\.md", path.read_text("utf-8"))
+    }
     assert named
     assert [name for name in named if not (ROOT / name).exists()] == []

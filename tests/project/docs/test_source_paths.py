@@ -15,6 +15,6 @@ PATH = re.compile(r"`((?:[\w.-]+/)+(?:[\w-]+\.\w+)?|\w+\.py)`")
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
 def test_named_files_exist(page: Path) -> None:
-    named = PATH.findall(page.read_text())
+    named = PATH.findall(page.read_text("utf-8"))
     missing = [name for name in named if not any((top / name).exists() for top in (ROOT / "src" / "pytikv", ROOT))]
     assert not missing
