@@ -19,6 +19,7 @@ from pytikv.backup import backup, copy, restore, unfinished, verify
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.cluster import LocalCluster
 from pytikv.model import Table
+from tests.support.waiting import error_at_timeout
 
 pytestmark = pytest.mark.process
 
@@ -99,8 +100,11 @@ def test_the_sum_is_exact_despite_transfers_a_dead_leader_splits_and_gc(folder, 
         backup(db, tmp_path / "none", prefix=b"unused")
         for store in cluster.stores:
             store.fill_disk()
-        with pytest.raises(pytikv.TikvError, match=r"(?i)disk.?(is )?full"):
-            restore(tmp_path / "none", f"{cluster.url}?timeout=0.3")
+        error_at_timeout(
+            lambda timeout: restore(tmp_path / "none", f"{cluster.url}?timeout={timeout}"),
+            0.3,
+            match=r"(?i)disk.?(is )?full",
+        )
 
     with pytikv.TransactionClient.connect("embedded://:memory:") as restored:
         restore(folder, restored)

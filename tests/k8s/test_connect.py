@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import base64
 import json
-import re
 import socket
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -28,20 +27,14 @@ from tests.support.kube.fake_kubelet import FakeKubelet, add_pod, add_service
 from tests.support.kube.flaky_front import FlakyFront
 from tests.support.kube.simulated_operator import SimulatedOperator
 from tests.support.ports import free_port
+from tests.support.waiting import error_at_timeout
 
 
 def failure_to_connect(url: str, *, match: str) -> str:
-    """Return the message of a connection that is retried until its timeout, and must then match.
-
-    On a slow machine, a short timeout may end the look-up of the cluster instead. So the timeout grows.
-    """
-    for timeout in (1, 8, 64):
-        with pytest.raises(ConnectionFailed) as caught:
-            pytikv.RawClient.connect(url, timeout=timeout)
-        if re.search(match, str(caught.value)):
-            break
-    caught.match(match)
-    return str(caught.value)
+    """Return the message of a connection that is retried until its timeout, and must then match."""
+    error = error_at_timeout(lambda timeout: pytikv.RawClient.connect(url, timeout=timeout), 1, match=match)
+    assert isinstance(error, ConnectionFailed)
+    return str(error)
 
 
 class Pods:

@@ -50,8 +50,8 @@ def fill(client: RawClient) -> None:
 @pytest.mark.long
 def test_a_store_whose_disk_fails_ends_with_an_error(tmp_path: Path) -> None:
     with program(PD, str(tmp_path / "pd")) as (_, pd), program(STORE, str(tmp_path / "store"), pd) as (store, _):
-        with RawClient.connect(f"tikv://{pd}", timeout=2) as client, pytest.raises(TikvError):
-            fill(client)
+        with RawClient.connect(f"tikv://{pd}") as client, pytest.raises(TikvError):
+            fill(client.with_options(timeout=2))
         assert store.wait(20) == 1
         assert store.stderr is not None
         errors = store.stderr.read()

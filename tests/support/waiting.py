@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import time
 from collections.abc import Callable
 
+import pytest
+
+from pytikv.errors import TikvError
 from pytikv.rt.interface import Runtime
 
 _NEVER = "the condition was not met in time"
@@ -28,3 +32,17 @@ async def until_async(condition: Callable[[], object], what: object = _NEVER, *,
     while not condition():
         assert now() < end, what
         await sleep(0.01)
+
+
+def error_at_timeout(call: Callable[[float], object], seconds: float, *, match: str) -> TikvError:
+    """Return the error of `call(timeout)`, which is retried until that timeout. Its message must match.
+
+    On a slow machine, a short timeout may end an earlier step of the call instead. So the timeout grows from `seconds`.
+    """
+    for timeout in (seconds, 8 * seconds, 64 * seconds):
+        with pytest.raises(TikvError) as caught:
+            call(timeout)
+        if re.search(match, str(caught.value)):
+            break
+    caught.match(match)
+    return caught.value

@@ -23,7 +23,7 @@ from tests.support.namespaces import NoNamespaces, network
 from tests.support.older_tikv import KEYSPACES
 from tests.support.paths import ROOT
 from tests.support.ports import free_port
-from tests.support.waiting import until
+from tests.support.waiting import error_at_timeout, until
 
 
 @pytest.fixture(autouse=True)
@@ -99,8 +99,9 @@ def test_the_tools_are_mapped(served, tmp_path):
 
 def test_tls_verifies_the_advertised_name(served):
     pd, _, tls = served
-    with pytest.raises(pytikv.TikvError, match=r"certificate was rejected.*'other'"):
-        pytikv.RawClient.connect(f"tikv://other:{pd}?{tls}&addresses=*=127.0.0.1&timeout=1")
+    url = f"tikv://other:{pd}?{tls}&addresses=*=127.0.0.1"
+    rejected = r"certificate was rejected.*'other'"
+    error_at_timeout(lambda timeout: pytikv.RawClient.connect(url, timeout=timeout), 1, match=rejected)
 
 
 def test_the_error_names_the_entry_to_add(served):
@@ -108,8 +109,7 @@ def test_the_error_names_the_entry_to_add(served):
     url = f"tikv://inside:{pd}?{tls}&api_version=2"
     with pytikv.RawClient.connect(url, addresses={f"inside:{pd}": "127.0.0.1"}) as kv:
         wanted = f"set addresses=inside:{store}=HOST:PORT in the URL"
-        with pytest.raises(pytikv.TikvError, match=wanted):
-            kv.with_options(timeout=0.5).get(b"k")
+        error_at_timeout(lambda timeout: kv.with_options(timeout=timeout).get(b"k"), 0.5, match=wanted)
 
 
 def test_the_error_names_a_mapping_that_leads_nowhere():

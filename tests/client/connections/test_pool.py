@@ -225,13 +225,13 @@ def test_callers_wait_above_the_limit(fakes, blocking) -> None:
         async def main() -> None:
             await one.pool.channel(address, one.rt.now() + 5)
             held.set()
-            release.wait(5)
+            release.wait(100)
 
         one.call(main)
 
     holder = threading.Thread(target=hold)
     holder.start()
-    held.wait(5)
+    assert held.wait(100)
 
     async def hurried() -> None:
         await one.pool.channel(address, one.rt.now() + 0.05)

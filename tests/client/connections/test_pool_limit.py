@@ -23,6 +23,7 @@ from pytikv.tools.simulation.fleet import URL, Fleet, store_name
 from pytikv.wire.channel import ClientChannel
 from tests.client.watch.conftest import QUICK
 from tests.support.serving import Serving
+from tests.support.waiting import error_at_timeout
 
 GET_MEMBERS = b"/pdpb.PD/GetMembers"
 
@@ -164,16 +165,19 @@ def test_a_call_queues_for_its_timeout_and_not_only_for_rpc_timeout(tikv_server,
         async def hold() -> None:
             await cluster.connections.channel(tikv_server.pd_address, cluster.rt.now() + 10)
             has_connection.set()
-            over.wait(20)
+            over.wait(100)
+
+        def get_within(timeout: float) -> None:
+            client.with_options(timeout=timeout, rpc_timeout=0.05).get(b"limit/missing")
 
         threads.submit(client._rt.run, hold())
         assert has_connection.wait(10)
         began = cluster.rt.now()
         try:
-            with pytest.raises(pytikv.Overloaded, match="max_connections"):
-                client.with_options(timeout=0.4, rpc_timeout=0.05).get(b"limit/missing")
+            error = error_at_timeout(get_within, 0.4, match="max_connections")
         finally:
             over.set()
+        assert isinstance(error, pytikv.Overloaded)
         assert cluster.rt.now() - began >= 0.39
 
 

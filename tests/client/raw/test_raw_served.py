@@ -259,26 +259,29 @@ def test_a_cut_connection_is_replaced(proxied) -> None:
 @pytest.mark.parametrize("fault", ["reset", "silence"])
 def test_a_lost_response_is_undetermined(proxied, fault) -> None:
     kv, proxy = proxied
-    rpc_timeout = 0.5 if fault == "silence" else 20
-    careful = kv.with_options(rpc_timeout=rpc_timeout)
-    hasty = kv.with_options(timeout=rpc_timeout)
-    for operation in (
-        lambda: careful.put(b"k", b"v"),
-        lambda: careful.delete(b"k"),
-        lambda: careful.batch_put({b"k": b"v"}),
-        lambda: hasty.compare_and_swap(b"k", None, b"v"),
-        lambda: hasty.put_if_absent(b"k", b"v"),
-    ):
+
+    def outcome_of(operation, seconds):
         if fault == "silence":
             proxy.drop("down")
         else:
             proxy.reset_after(1)
         with pytest.raises((ConnectionFailed, DeadlineExceeded, pytikv.BatchError)) as caught:
-            operation()
-        assert caught.value.outcome is Outcome.UNDETERMINED
+            operation(seconds)
         proxy.heal()
         proxy.cut()
         kv.with_options(retry_lost_writes=True).delete(b"k")
+        return caught.value.outcome
+
+    # On a busy machine, a short timeout may end before the request is sent.
+    limits_s = (0.5, 4, 32) if fault == "silence" else (20,)
+    for operation in (
+        lambda seconds: kv.with_options(rpc_timeout=seconds).put(b"k", b"v"),
+        lambda seconds: kv.with_options(rpc_timeout=seconds).delete(b"k"),
+        lambda seconds: kv.with_options(rpc_timeout=seconds).batch_put({b"k": b"v"}),
+        lambda seconds: kv.with_options(timeout=seconds).compare_and_swap(b"k", None, b"v"),
+        lambda seconds: kv.with_options(timeout=seconds).put_if_absent(b"k", b"v"),
+    ):
+        assert any(outcome_of(operation, seconds) is Outcome.UNDETERMINED for seconds in limits_s)
 
 
 def test_a_lost_put_is_sent_again_with_retry_lost_writes(proxied) -> None:

@@ -35,13 +35,17 @@ def test_traffic_runs_all_operations_and_its_totals_agree() -> None:
 @pytest.mark.long
 def test_traffic_survives_a_lost_server() -> None:
     with ServerProcess() as server:
-        url = f"{server.url}?timeout=0.3"
+        url = f"{server.url}?sla=traffic=100&service_class=traffic"
         with pytikv.RawClient.connect(url) as raw, pytikv.TransactionClient.connect(url) as db:
             traffic = Traffic(raw, db)
             runner = threading.Thread(target=traffic.run, args=(60.0,))
             runner.start()
             try:
                 until(lambda: bool(traffic.report.calls))
+                # The short limit begins only now, because the accounts must be created on a slow machine too.
+                raw.sla["traffic"] = db.sla["traffic"] = 0.3
+                calls = traffic.report.calls.total()
+                until(lambda: traffic.report.calls.total() > calls)
                 server.pause()
                 until(lambda: bool({"DeadlineExceeded", "RegionUnavailable"} & set(traffic.report.errors)))
                 server.resume()

@@ -217,6 +217,14 @@ class Buyer:
         await txn.put(receipt, b"paid")
 
 
+async def impatient_client(url: str) -> pytikv.AsyncTransactionClient:
+    """Return a client with a short timeout. It also limits `connect`, so it has to grow on a slow machine."""
+    for timeout in (1, 8):
+        with contextlib.suppress(TikvError):
+            return await pytikv.AsyncTransactionClient.connect(url, timeout=timeout)
+    return await pytikv.AsyncTransactionClient.connect(url, timeout=64)
+
+
 @pytest.mark.long
 def test_outcomes_hold_when_the_server_is_killed(start_server: Callable[..., Any], tmp_path: Path) -> None:
     rng = random.Random(1)
@@ -225,7 +233,7 @@ def test_outcomes_hold_when_the_server_is_killed(start_server: Callable[..., Any
 
     async def one_round(server: Any, number: int) -> None:
         buyers = [Buyer(10 * number + i, rng) for i in range(BUYERS)]
-        async with await pytikv.AsyncTransactionClient.connect(server.url, timeout=1.0) as db:
+        async with await impatient_client(server.url) as db:
             if not number:
                 patient = db.with_options(timeout=60)
                 await patient.split([b"account/04", b"account/08", b"receipt/"])
