@@ -68,3 +68,9 @@ def test_decoding_many_at_once_accepts_the_same_as_decoding_each(keys, at, damag
     encodings[0] = encodings[0][:at] + damage + encodings[0][at + 1 :]
     found = memcomparable.decode_all(encodings)
     assert found is None or [memcomparable.encode(key) for key in found] == encodings
+
+
+def test_many_keys_are_encoded_like_single_ones() -> None:
+    keys = [bytes(range(size)) for size in range(80)]
+    for prefix in (b"", b"x\0\0\0"):
+        assert memcomparable.encode_all(prefix, keys) == [memcomparable.encode(prefix + key) for key in keys]

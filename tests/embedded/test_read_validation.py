@@ -11,6 +11,7 @@ from pytikv.client.txn.serializable import read_log
 from pytikv.client.txn.writes.committer import Committer
 from pytikv.embedded import direct_commit
 from pytikv.embedded.read_validation import ReadValidation
+from pytikv.embedded.store import INLINE_KEYS
 
 READS = {
     "key": lambda txn: txn.get(b"r2"),
@@ -128,3 +129,14 @@ def test_a_commit_with_reads_is_refused_after_the_client_has_closed():
         assert txn.outcome is pytikv.Outcome.NOT_APPLIED
 
     asyncio.run(commit_late())
+
+
+def test_a_large_commit_stays_direct_if_the_oracle_must_save_its_bound(db, protocol_runs):
+    txn = db.begin()
+    txn.get(b"r2")
+    txn.batch_put({b"k%d" % number: b"" for number in range(INLINE_KEYS + 1)})
+    oracle = db._core._backend._pd.oracle
+    time = oracle._time
+    oracle._time = lambda: time() + 10
+    txn.commit()
+    assert not protocol_runs

@@ -13,6 +13,7 @@ Source: tikv components/codec/src/byte.rs (MemComparableByteCodec), client-go ut
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterable
 
 _GROUP = 8
 _PADDING = [b"\x00" * n + bytes([0xFF - n]) for n in range(_GROUP + 1)]
@@ -40,6 +41,19 @@ def encode(data: bytes) -> bytes:
     for at in range(_GROUP):
         groups[at :: _GROUP + 1] = data[at:full:_GROUP]
     return b"".join((groups, data[full:], _PADDING[_GROUP - size % _GROUP]))
+
+
+def encode_all(prefix: bytes, keys: Iterable[bytes]) -> list[bytes]:
+    """Return `encode(prefix + key)` for each of `keys`, but faster."""
+    encodings, join = [], b"\xff".join
+    for key in keys:
+        data = prefix + key
+        if (size := len(data)) < _SHORT:
+            cut, end = _FORMS[size]
+            encodings.append(join(cut(data)) + end)
+        else:
+            encodings.append(encode(data))
+    return encodings
 
 
 def decode(data: bytes) -> tuple[bytes, bytes]:

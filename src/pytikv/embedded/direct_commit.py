@@ -12,7 +12,7 @@ from pytikv.client.txn.serializable.decisions import ReadBatch
 from pytikv.client.txn.state.buffer import DELETED, MUST_NOT_EXIST, WriteBuffer
 from pytikv.codec import memcomparable
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.server.storage.actions.model import CHECK_NOT_EXISTS, Mutation
+from pytikv.server.storage.actions.plain import SimpleMutations
 from pytikv.server.storage.limits import MAX_KEY_BYTES
 
 _KEY_BYTES: Final = 64
@@ -65,17 +65,21 @@ def read_count(read_batches: Sequence[ReadBatch]) -> int | None:
     return count if count <= _DIRECT_READS else None
 
 
-def range_lock_checks(keys: Iterable[bytes], writes: WriteBuffer, prefix: bytes) -> list[Mutation]:
-    """Return the mutations that make a commit yield to a retry that holds one of these range lock keys."""
-    return [Mutation(CHECK_NOT_EXISTS, memcomparable.encode(prefix + key)) for key in keys if key not in writes]
+def range_lock_checks(keys: Iterable[bytes], writes: WriteBuffer, prefix: bytes) -> list[bytes]:
+    """Return the encoded range lock keys to check, so that a commit yields to a retry that holds one of them."""
+    return [memcomparable.encode(prefix + key) for key in keys if key not in writes]
 
 
-def simple_mutations(writes: WriteBuffer, prefix: bytes) -> list[Mutation]:
-    """Return the mutations of a transaction that only writes, otherwise none."""
-    encode, mutations = memcomparable.encode, []
-    for key, value, flags in writes.items():
-        op, encoded = _OPS.get(flags), encode(prefix + key)
-        if op is None or len(encoded) > MAX_KEY_BYTES or len(value) > _LARGE_BYTES:
-            return []
-        mutations.append(Mutation(op, encoded, None if flags & DELETED else value))
-    return mutations
+def simple_mutations(writes: WriteBuffer, prefix: bytes) -> SimpleMutations | None:
+    """Return the mutations of a transaction that only writes, otherwise None."""
+    ops: list[kvrpcpb.Op] = []
+    values: list[bytes | None] = []
+    for _, value, flags in writes.items():
+        if flags not in _OPS or len(value) > _LARGE_BYTES:
+            return None
+        ops.append(_OPS[flags])
+        values.append(None if flags == DELETED else value)
+    keys = memcomparable.encode_all(prefix, writes.sorted_keys())
+    if not keys or max(map(len, keys)) > MAX_KEY_BYTES:
+        return None
+    return SimpleMutations(ops, keys, values)

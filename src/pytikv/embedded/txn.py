@@ -28,7 +28,7 @@ import math
 import threading
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, cast
 
 from google.protobuf.message import Message
 
@@ -245,7 +245,7 @@ class EmbeddedTxn(EmbeddedPd):
             mutations = simple_mutations(writes, prefix)
         else:
             mutations = await self.rt.run_blocking(simple_mutations, writes, prefix)
-        if not mutations:
+        if mutations is None:
             return None
         primary = prefix + writes.sorted_keys()[0]
         # Above all timestamps so far, so that the commit follows every transaction that has ended.
@@ -254,11 +254,13 @@ class EmbeddedTxn(EmbeddedPd):
         if check is not None:
             # A reader that has met the memory locks must not roll back a transaction that goes on with the protocol.
             props.lock_ttl_ms = lock_ttl_ms(writes.byte_count, int((now - begun_s) * 1000), options.lock_ttl_ms)
-            mutations += range_lock_checks(range_locks, writes, prefix)
-            validate = ReadValidation(self._store.txn.reads, self._take, self.codec, start_ts, check.read_batches)
+            mutations.add_checks(range_lock_checks(range_locks, writes, prefix))
+            # Waiting for the oracle's disk write costs a large commit less than starting again with the protocol.
+            take = self._take if len(mutations.keys) + reads <= INLINE_KEYS else self._pd.get_ts
+            validate = ReadValidation(self._store.txn.reads, take, self.codec, start_ts, check.read_batches)
             commit = partial(commit, validate=validate)
         try:
-            done = await self._run(len(mutations) + reads, deadline, commit, props, mutations)
+            done = await self._run(len(mutations.keys) + reads, deadline, commit, props, mutations)
             if done is not None and self._is_durable:
                 await self._wait_durable(done[1])
         except (StorageError, DeadlineExceeded) as error:
@@ -377,8 +379,8 @@ class EmbeddedTxn(EmbeddedPd):
         request = kvrpcpb.GetRequest(key=key, version=version, need_commit_ts=need_commit_ts)
         return await self.send(KV_GET, _REGION, request, call or self.call(), context)
 
-    def fast_region(self, start_key: bytes, end_key: bytes, context: RequestContext) -> None:
-        return None
+    def fast_region(self, start_key: bytes, end_key: bytes, context: RequestContext) -> str | None:
+        return _REGION if context is DEFAULT_CONTEXT else None
 
     async def batch_get(
         self,
@@ -400,11 +402,19 @@ class EmbeddedTxn(EmbeddedPd):
     def _get_all(self, keys: Sequence[bytes], version: int) -> tuple[list[bytes], list[bytes]]:
         """Return the keys that exist, and their values."""
         values = self._commands.get_all(keys, version)
+        if None not in values:
+            return list(keys), cast("list[bytes]", values)
         found = {key: value for key, value in zip(keys, values, strict=True) if value is not None}
         return list(found), list(found.values())
 
     async def scan(self, region: Any, request: kvrpcpb.ScanRequest, call: Call | None, context: RequestContext) -> Any:
-        call = call or self.call()
+        if call is None:
+            call = self.call()
+            try:
+                return await self.scan(region, request, call, context)
+            except AnswerTooLarge:
+                # The caller's slow path asks for fewer pairs.
+                return call
         is_plain = context.isolation == DEFAULT_CONTEXT.isolation and not request.sample_step
         deadline = call.backoffer.deadline
         if is_plain and self.rt.now() < deadline:

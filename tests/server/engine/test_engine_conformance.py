@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import threading
 
 import pytest
@@ -43,6 +44,39 @@ def test_seeker_finds_the_first_key_of_a_scan(engine: Engine) -> None:
     assert "closed" in str(engine.error(raised.value))
     with pytest.raises(StorageError, match="closed"):
         engine.seeker("default")
+
+
+@pytest.mark.parametrize("gaps", [(1,), (0, 1, 2, 3), (1, 1, 1, 1, 1, 1, 30), (-5, -1, 0, 2, 4, 7), (-40, 45)])
+def test_a_steady_seeker_finds_near_and_distant_keys(engine: Engine, gaps: tuple[int, ...]) -> None:
+    draw = random.Random(1)
+    for number in draw.sample(range(200), 120):
+        engine.put("write", b"%03d" % number, b"v%d" % number)
+    steady, number = engine.steady_seeker("write"), 0
+    for _ in range(600):
+        number = (number + draw.choice(gaps)) % 210
+        assert steady(b"%03d" % number) == engine.first("write", b"%03d" % number)
+
+
+@pytest.mark.parametrize("count", [1, 20])
+def test_has_any_lock_follows_all_changes(engine: Engine, count: int) -> None:
+    keys = [b"k%02d" % number for number in range(count)]
+    engine.put("lock", keys[-1], b"lock")
+    assert engine.has_any_lock(keys)
+    engine.delete("lock", keys[-1])
+    engine.put("lock", b"other", b"lock")
+    engine.put("write", keys[0], b"record")
+    assert not engine.has_any_lock(keys)
+    batch = WriteBatch()
+    batch.put("write", b"first", b"record")
+    batch.put_columns("lock", keys[:1], [b"lock"])
+    engine.write(batch)
+    assert engine.has_any_lock(keys)
+    batch.delete_range("lock", b"k", b"l")
+    engine.write(batch)
+    assert not engine.has_any_lock(keys)
+    engine.close()
+    with pytest.raises(StorageError, match="closed"):
+        engine.has_any_lock(keys)
 
 
 def test_a_scan_and_a_cursor_are_independent(engine: Engine) -> None:

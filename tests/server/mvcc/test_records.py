@@ -21,6 +21,7 @@ from pytikv.server.mvcc.records import (
     decode_lock,
     decode_write,
     short_put_value,
+    short_put_values,
 )
 from tests.support.mvcc_strategies import locks, short_values, timestamps, wire_keys, writes
 
@@ -126,6 +127,19 @@ def test_puts_of_long_values_and_of_restores(start_ts: int, value: bytes | None,
     if value is not None or source:
         with pytest.raises(StorageError):
             decode_write(write.encode()[:-1])
+
+
+@given(st.lists(st.tuples(st.integers(1 << 56, (1 << 63) - 1), short_values), min_size=1, max_size=3), st.data())
+def test_many_common_records_are_recognized_like_single_ones(
+    puts: list[tuple[int, bytes]], data: st.DataObject
+) -> None:
+    records = [Write(WriteType.PUT, start_ts, value).encode() for start_ts, value in puts]
+    assert short_put_values(records) == [value for _, value in puts]
+    first = records[0]
+    others = [first[:at] + bytes([first[at] ^ bit]) + first[at + 1 :] for at in range(12) for bit in (1, 0x80)]
+    for other in [*others, first[:-1], first[:5], b"", first + b"S\x01", data.draw(writes()).encode()]:
+        values = [short_put_value(record) for record in (other, *records)]
+        assert short_put_values([other, *records]) == (None if None in values else values)
 
 
 @pytest.mark.long

@@ -72,6 +72,11 @@ class WriteBatch:
         self.modifies += [(PUT, cf, key, value) for key, value in pairs]
         self.size_bytes += sum(map(len, itertools.chain.from_iterable(pairs)))
 
+    def put_columns(self, cf: str, keys: Sequence[bytes], values: Sequence[bytes]) -> None:
+        """Like `put_all`, for keys and values in separate lists."""
+        self.modifies += zip(itertools.repeat(PUT), itertools.repeat(cf), keys, values)
+        self.size_bytes += sum(map(len, keys)) + sum(map(len, values))
+
     def delete(self, cf: str, key: bytes) -> None:
         """Remove `key` if it exists."""
         self.modifies.append((DELETE, cf, key, b""))
@@ -158,6 +163,10 @@ class CommandEngine(Reader, Protocol):
 
     def multi_get(self, cf: str, keys: Sequence[bytes]) -> list[bytes | None]:
         """Return the value of each key, or None, all from the same state."""
+        ...
+
+    def has_any_lock(self, keys: Sequence[bytes]) -> bool:
+        """Return True if ``lock`` contains one of `keys`."""
         ...
 
     def first(self, cf: str, key: bytes) -> tuple[bytes, bytes] | None:

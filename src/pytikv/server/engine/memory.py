@@ -17,7 +17,7 @@ from itertools import chain
 
 from pytikv.errors import StorageError
 from pytikv.rt.locks import mutex
-from pytikv.server.engine.interface import CFS, DELETE, PUT, Snapshot, WriteBatch
+from pytikv.server.engine.interface import CF_LOCK, CFS, DELETE, PUT, Snapshot, WriteBatch
 
 
 class _MemorySnapshot:
@@ -115,6 +115,10 @@ class MemoryEngine:
         with self._lock:
             get = self._table(cf).view.get
             return [get(key) for key in keys]
+
+    def has_any_lock(self, keys: Sequence[bytes]) -> bool:
+        with self._lock:
+            return any(map(self._table(CF_LOCK).view.get, keys))
 
     def first(self, cf: str, key: bytes) -> tuple[bytes, bytes] | None:
         with self._lock:

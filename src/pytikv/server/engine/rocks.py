@@ -62,13 +62,15 @@ from pytikv.server.engine.rocks_open import (
     open_rocks,
     refuse_foreign_files,
 )
-from pytikv.server.engine.rocks_views import View, ViewCursor, ViewSnapshot, is_foreign, mapped, walk
+from pytikv.server.engine.rocks_views import View, ViewCursor, ViewSnapshot, is_foreign, mapped, stepping_seeker, walk
 
 _threads_depth: int | None = None
 """The `forks.depth` of the process that first opened a store."""
 _DATA_CFS = ("default", "lock", "write")
 _FEW_BUFFERED = 1000
+_FEW_GETS = 4
 _kind = itemgetter(0)
+_family = itemgetter(1)
 _UNCACHED = ReadOptions()
 _UNCACHED.fill_cache(False)  # type: ignore[call-arg]  # the annotation of rocksdict lacks the argument
 
@@ -121,15 +123,7 @@ class RocksEngine:
         return self._source(cf).get
 
     def seeker(self, cf: str) -> Callable[[bytes], tuple[bytes, bytes] | None]:
-        return self._seeker(self._source(cf).iter)
-
-    def steady_seeker(self, cf: str) -> Callable[[bytes], tuple[bytes, bytes] | None]:
-        """See `Engine.steady_seeker`. All searches share one iterator."""
-        shared = self._iter(cf)
-        return self._seeker(lambda: shared)
-
-    @staticmethod
-    def _seeker(iterator: Callable[[], RdictIter]) -> Callable[[bytes], tuple[bytes, bytes] | None]:
+        iterator = self._source(cf).iter
 
         def first(key: bytes) -> tuple[bytes, bytes] | None:
             it = iterator()
@@ -141,6 +135,10 @@ class RocksEngine:
             return None
 
         return first
+
+    def steady_seeker(self, cf: str) -> Callable[[bytes], tuple[bytes, bytes] | None]:
+        """See `Engine.steady_seeker`. All searches share one iterator."""
+        return stepping_seeker(self._iter(cf))
 
     def error(self, exception: Exception) -> Exception:
         return mapped(exception, self.path)
@@ -162,6 +160,17 @@ class RocksEngine:
         except Exception as error:
             raise mapped(error, self.path) from error
         return list(values)
+
+    def has_any_lock(self, keys: Sequence[bytes]) -> bool:
+        if len(keys) > _FEW_GETS:
+            with self._lock:
+                locked = self._lock_keys.known(self._present_locks)
+                if locked is not None and not self._is_closed:
+                    return bool(locked) and not locked.isdisjoint(keys)
+        for key in keys:  # noqa: SIM110 (quicker than a generator)
+            if self.get(CF_LOCK, key) is not None:
+                return True
+        return False
 
     def first(self, cf: str, key: bytes) -> tuple[bytes, bytes] | None:
         try:
@@ -494,14 +503,14 @@ class GroupCommit:
 
 
 # --- lock keys --------------------------------------------------------------------------------------------------------
-# A set of all locked keys in memory, so that scans need not search the lock family.
+# A set of all locked keys in memory, so that scans and commands on many keys need not search the lock family.
 #
 # The search would be slow because of removed locks, not existing locks: RocksDB's iterators step over each deleted key
 # until a compaction.
 #
 # The set has every key of the lock family. It changes after each successful write, before the engine's write mutex is
 # released. After a failed write, the content of the family is unknown, and so is the set from then on; the engine is
-# then read-only anyway. The first snapshot fills the set by reading the family, so that opening a store and writing
+# then read-only anyway. The first use fills the set by reading the family, so that opening a store and writing
 # cost nothing until then.
 
 FEW: Final = 256
@@ -518,11 +527,11 @@ class LockKeys:
         self._is_lost = False
         self._were_many = False
 
-    def few(self, present: Callable[[], Iterable[bytes]]) -> tuple[bytes, ...] | None:
-        """Return all locked keys, or None if they are unknown or more than `FEW`.
+    def known(self, present: Callable[[], Iterable[bytes]]) -> set[bytes] | None:
+        """Return the set of locked keys itself, or None if they are unknown.
 
-        `present` reads the keys of the lock family. If that read fails, the result is None, and the scan will raise the
-        error.
+        `present` reads the keys of the lock family. If that read fails, the result is None, and the caller's own read
+        will raise the error.
         """
         if self._keys is None:
             if self._is_lost:
@@ -533,17 +542,22 @@ class LockKeys:
                 self.forget()
                 return None
             self._were_many = len(self._keys) > FEW
-        if len(self._keys) > FEW:
+        return self._keys
+
+    def few(self, present: Callable[[], Iterable[bytes]]) -> tuple[bytes, ...] | None:
+        """Return all locked keys, or None if they are unknown or more than `FEW`. See `known`."""
+        keys = self.known(present)
+        if keys is None or len(keys) > FEW:
             return None
         if self._were_many:
             # A set that has shrunk is slow to iterate over, so it is copied.
-            self._keys, self._were_many = set(self._keys), False
-        return tuple(self._keys)
+            self._keys, self._were_many = set(keys), False
+        return tuple(keys)
 
     def apply(self, modifies: Sequence[Modify]) -> None:
         """Update the set after a successful write to any column family."""
         keys = self._keys
-        if keys is None:
+        if keys is None or CF_LOCK not in map(_family, modifies):
             return
         for kind, cf, key, value in modifies:
             if cf != CF_LOCK:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from rocksdict import DbClosedError, RdictIter
@@ -20,6 +20,9 @@ from pytikv.introspection.frames import is_interrupt
 from pytikv.server.engine.interface import CF_LOCK
 
 _KEY_NOT_FOUND = "key not found"  # the only way to recognise a missing key in rocksdict's snapshots
+_STEPS: Final = range(3)
+"""A seek costs more than so many steps."""
+_SEEKS_AFTER_MISS: Final = 16
 
 
 class View:
@@ -170,6 +173,38 @@ def walk(view: View, path: str, start_key: bytes, end_key: bytes, reverse: bool)
         it.status()
     except Exception as error:
         raise mapped(error, path) from error
+
+
+def stepping_seeker(it: RdictIter) -> Callable[[bytes], tuple[bytes, bytes] | None]:
+    """Return a function that finds the first pair at or above a key. It steps to near keys instead of seeking.
+
+    After the steps have failed to reach a key, the next keys are sought at once.
+    """
+    seek, step, key_at, value_at = it.seek, it.next, it.key, it.value
+    at: bytes | None = None
+    seeks = 0
+
+    def first(key: bytes) -> tuple[bytes, bytes] | None:
+        nonlocal at, seeks
+        if seeks:
+            seeks -= 1
+        elif at is not None and at < key:
+            for _ in _STEPS:
+                step()
+                at = key_at()
+                if at is None:
+                    break
+                if at >= key:
+                    return at, value_at()
+            seeks = _SEEKS_AFTER_MISS
+        seek(key)
+        at = key_at()
+        if at is not None:
+            return at, value_at()
+        it.status()
+        return None
+
+    return first
 
 
 def _seek_below(it: RdictIter, end_key: bytes) -> None:

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import dataclasses
 import enum
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final, NamedTuple, cast
 
 from pytikv.errors import StorageError, format_key
@@ -95,13 +95,11 @@ class MvccReader:
         """Return the encoded lock of `key`."""
         return self._reader.get(CF_LOCK, key)
 
-    def has_any_lock(self, keys: Iterable[bytes]) -> bool:
+    def has_any_lock(self, keys: Sequence[bytes]) -> bool:
         """Return True if one of `keys` has a lock."""
-        get = self._reader.get
-        for key in keys:  # noqa: SIM110 (quicker than a generator)
-            if get(CF_LOCK, key) is not None:
-                return True
-        return False
+        if self._first is not None:
+            return cast("CommandEngine", self._reader).has_any_lock(keys)
+        return any(map(self.lock_data, keys))
 
     def scan_locks(
         self, start: bytes, end: bytes, matches: Callable[[bytes, Lock], bool], limit: int = 0
@@ -249,7 +247,10 @@ class MvccReader:
         """Return the first pair of ``write`` that belongs to `key` or a later key, or one above all keys."""
         self._asked = key
         if self._first is not None:
-            return self._find_first(self._first, key) or AFTER_ALL
+            try:
+                return self._first(key) or AFTER_ALL
+            except Exception as error:
+                raise cast("CommandEngine", self._reader).error(error) from error
         self._at_key = b""
         cursor = self._cursor()
         return (cursor.key(), cursor.value()) if cursor.seek(key) else AFTER_ALL

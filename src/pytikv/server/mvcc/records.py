@@ -26,6 +26,7 @@ import enum
 import operator
 import re
 import struct
+from collections.abc import Sequence
 from typing import Final
 
 from pytikv.codec import envelope
@@ -341,6 +342,9 @@ class Write:
 _opening = struct.Struct("<BQBBB").unpack_from
 _CONTINUED: Final = 0x8080808080808080
 _OPENING_BYTES: Final = 12
+_OPENINGS: Final = re.compile(rb"(?:P[\x80-\xff]{8}[\0-\x7f]v.)*", re.DOTALL)
+_opening_of: Final = operator.itemgetter(slice(_OPENING_BYTES))
+_after_opening: Final = operator.itemgetter(slice(_OPENING_BYTES, None))
 
 
 def short_put_value(data: bytes) -> bytes | None:
@@ -357,6 +361,15 @@ def short_put_value(data: bytes) -> bytes | None:
     ):
         return data[_OPENING_BYTES:]
     return None
+
+
+def short_put_values(records: Sequence[bytes]) -> list[bytes] | None:
+    """Like `short_put_value` for each record, but faster. None: one of them needs `decode_write`."""
+    openings = b"".join(map(_opening_of, records))
+    if len(openings) != _OPENING_BYTES * len(records) or not _OPENINGS.fullmatch(openings):
+        return None
+    values: list[bytes] = list(map(_after_opening, records))
+    return values if list(openings[_OPENING_BYTES - 1 :: _OPENING_BYTES]) == list(map(len, values)) else None
 
 
 def _nine_byte_start_ts(data: bytes) -> int:

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import dataclasses
 import heapq
+import itertools
 import math
 import operator
 import struct
@@ -27,7 +28,7 @@ from pytikv.server.engine.interface import CF_DEFAULT, CF_LOCK, CF_WRITE, Comman
 from pytikv.server.mvcc.errors import KeyIsLocked, MvccError, WriteConflictError
 from pytikv.server.mvcc.keys import TS_BYTES, TS_MAX, data_key, encode_ts, wire_key
 from pytikv.server.mvcc.reader import AFTER_ALL, SEEK_BOUND, MvccReader
-from pytikv.server.mvcc.records import Lock, LockType, Write, WriteType, decode_write, short_put_value
+from pytikv.server.mvcc.records import Lock, LockType, Write, WriteType, decode_write, short_put_value, short_put_values
 
 # --- point getter -----------------------------------------------------------------------------------------------------
 # Read the value of one key at a timestamp.
@@ -93,7 +94,7 @@ class PointGetter:
         values: list[bytes | None] = []
         try:
             # The iterator shows the state at its creation, so all locks must be read before.
-            if any(map(self._lock, keys)):
+            if self._engine.has_any_lock(keys):
                 return [self.get(key, ts) for key in keys]
             first = self._engine.steady_seeker(CF_WRITE)
             # No record is in [low, high).
@@ -253,6 +254,8 @@ _AFTER_KEY: Final = b"\xff" * TS_BYTES + b"\x00"
 _Found = tuple[bytes, bytes, bytes]
 """A key in the write family: the encoded key, the encoded commit_ts, and the PUT record. The record is empty if the
 version is above the timestamp and the rules reject that."""
+_key_of: Final = operator.itemgetter(0)
+_record_of: Final = operator.itemgetter(2)
 
 
 class Entry(NamedTuple):
@@ -309,10 +312,16 @@ class Scanner:
         None: there is a lock among them, so `scan` is needed. Raises like `scan`.
         """
         lock = next(self._locks(), None)
+        versions = self._versions()
+        if lock is None and limit > 1:
+            found = list(itertools.islice(versions, limit))
+            if (short := short_put_values(list(map(_record_of, found)))) is not None:
+                return list(map(_key_of, found)), [] if self.key_only else short
+            versions = itertools.chain(found, versions)
         is_before = operator.gt if self.reverse else operator.lt
         keys: list[bytes] = []
         values: list[bytes] = []
-        for key, suffix, record in self._versions():
+        for key, suffix, record in versions:
             if lock is not None and not is_before(key, lock[0]):
                 return None
             value = short_put_value(record)
@@ -393,11 +402,18 @@ class Scanner:
 
     def _upwards(self, start: bytes, end: bytes) -> Iterator[_Found]:
         at, walked, is_done = b"", 0, False  # the current key, its records so far, and whether its result is known
+        ts_suffix = self._ts_suffix
         while True:
             for stored, record in self.snapshot.scan(CF_WRITE, start, end):
                 key = stored[:-TS_BYTES]
                 if key != at:
-                    at, walked, is_done = key, 0, False
+                    at, walked = key, 0
+                    # Usually the newest record of a key is a visible PUT.
+                    suffix = stored[-TS_BYTES:]
+                    is_done = suffix >= ts_suffix and record[:1] == b"P"
+                    if is_done:
+                        yield key, suffix, record
+                        continue
                 walked += 1
                 if is_done:
                     if walked < SEEK_BOUND:
@@ -405,13 +421,13 @@ class Scanner:
                     start = key + _AFTER_KEY
                     break
                 suffix = stored[-TS_BYTES:]
-                if suffix < self._ts_suffix:  # too new
+                if suffix < ts_suffix:  # too new
                     if self.rules.rejects_newer_versions:
                         yield key, suffix, b""
                         return
                     if walked < SEEK_BOUND:
                         continue
-                    start = key + self._ts_suffix
+                    start = key + ts_suffix
                     break
                 kind = record[:1]
                 if kind == b"P":

@@ -161,7 +161,7 @@ class RegionEngine:
         self.get, self.multi_get, self.first, self.cursor = base.get, base.multi_get, base.first, base.cursor
         self.getter, self.seeker, self.steady_seeker = base.getter, base.seeker, base.steady_seeker
         self.scan, self.scan_uncached, self.snapshot = base.scan, base.scan_uncached, base.snapshot
-        self.error, self.drop_deleted = base.error, base.drop_deleted
+        self.error, self.drop_deleted, self.has_any_lock = base.error, base.drop_deleted, base.has_any_lock
         self._on_write = on_write
         self._lock = mutex()
         self._follow_ups: list[tuple[int, Callable[[], object]]] = []

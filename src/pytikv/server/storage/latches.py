@@ -23,6 +23,7 @@ import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from contextvars import ContextVar
+from itertools import repeat
 from typing import Any, Final, TypeVar
 
 from pytikv.errors import DeadlineExceeded
@@ -146,6 +147,9 @@ class Latches:
             raise DeadlineExceeded(f"{text}; nothing was written")
 
     def _queue(self, hold: Hold) -> None:
+        # Usually all latches are free, and this takes them without a loop in Python.
+        if list(map(self._owners.setdefault, hold.keys, repeat(hold))).count(hold) == len(hold.keys):
+            return
         for key in dict.fromkeys(hold.keys):
             if self._owners.setdefault(key, hold) is not hold:
                 hold.missing += 1

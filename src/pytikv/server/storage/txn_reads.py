@@ -77,7 +77,7 @@ class TxnReads:
 
     def get_all(self, keys: Sequence[bytes], version: int) -> list[bytes | None]:
         """Like `get` for each key, but quicker."""
-        encoded = list(map(_encode, keys))
+        encoded = memcomparable.encode_all(b"", keys)
         self._begin(encoded, version, SNAPSHOT)
         return self._points.get_all(encoded, version)
 
@@ -195,7 +195,7 @@ class TxnReads:
     def _begin(self, keys: Sequence[bytes], version: int, rules: ReadRules) -> None:
         """Raise max_ts and check the memory locks."""
         self._concurrency.update_max_ts(version)
-        for key in keys:
+        for key in keys if len(self._concurrency) else ():
             lock = self._concurrency.lock_of(key)
             if lock is not None:
                 check_ts_conflict(lock, key, version, rules)

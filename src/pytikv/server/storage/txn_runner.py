@@ -26,8 +26,8 @@ from pytikv.server.mvcc.keys import wire_key
 from pytikv.server.mvcc.reader import MvccReader
 from pytikv.server.mvcc.records import Lock, LockType
 from pytikv.server.mvcc.txn import MvccTxn
-from pytikv.server.storage.actions.model import CHECK_NOT_EXISTS, INSERT, Mutation, TransactionProperties
-from pytikv.server.storage.actions.plain import are_free, changed_keys, commit_records, without_checks
+from pytikv.server.storage.actions.model import CHECK_NOT_EXISTS, INSERT, TransactionProperties
+from pytikv.server.storage.actions.plain import SimpleMutations, are_free, changed_keys, commit_records
 from pytikv.server.storage.concurrency import ConcurrencyManager
 from pytikv.server.storage.latches import Hold, Latches
 from pytikv.server.storage.limits import check_entry
@@ -161,7 +161,7 @@ class TxnRunner:
     def commit_at_once(
         self,
         props: TransactionProperties,
-        mutations: Sequence[Mutation],
+        mutations: SimpleMutations,
         cost: RequestCost | None = None,
         hold: Hold | None = None,
         *,
@@ -174,19 +174,17 @@ class TxnRunner:
         refuse more than a Raft entry can hold. `validate` is called while the memory locks make readers wait, and
         before anything is written. Raises like `run`.
         """
-        keys = [mutation.key for mutation in mutations]
+        keys, ops = mutations.keys, mutations.ops
         start_ts = props.start_ts
         held = hold or self.take(keys, cost)
         try:
-            ops = {mutation.op for mutation in mutations}
             # An insert is also a read.
             if INSERT in ops or CHECK_NOT_EXISTS in ops:
                 self.concurrency.update_max_ts(start_ts)
             first = self._first if len(keys) < _MANY_KEYS else self.engine.steady_seeker(CF_WRITE)
             reader = MvccReader(self.engine, first)
             if are_free(reader, start_ts, mutations):
-                if CHECK_NOT_EXISTS in ops:
-                    mutations = without_checks(mutations)
+                mutations = mutations.without(CHECK_NOT_EXISTS)
                 keys = changed_keys(mutations)
                 lock = Lock(LockType.PUT, props.primary, start_ts, props.lock_ttl_ms)
                 lock.min_commit_ts = max(props.min_commit_ts, start_ts + 1)

@@ -37,6 +37,7 @@ from pytikv.server.mvcc.gc import gc_step
 from pytikv.server.mvcc.reader import MvccReader
 from pytikv.server.mvcc.records import Lock, LockType
 from pytikv.server.storage.actions.commit import STEP_LOCKS, resolve_locks, scan_locks_to_resolve
+from pytikv.server.storage.actions.plain import SimpleMutations
 from pytikv.server.storage.actions.rollback import pessimistic_rollback_all, scan_pessimistic_locks
 from pytikv.server.storage.api_version import ApiVersion
 from pytikv.server.storage.concurrency import ConcurrencyManager
@@ -157,7 +158,9 @@ class TxnStorage:
             props = simple_one_pc(request) if run is prewrite else None
             hold = self.runner.take(keys, cost)
             try:
-                done = None if props is None else self.runner.commit_at_once(props, items, cost, hold)
+                done = None
+                if props is not None and (simple := SimpleMutations.of(items)) is not None:
+                    done = self.runner.commit_at_once(props, simple, cost, hold)
                 if done is not None:
                     commit_ts, ticket = done
                     response.one_pc_commit_ts = commit_ts

@@ -86,12 +86,13 @@ class Store:
             self.is_quick
             and is_one_pc
             and not props.skip_constraint_check
-            and plain.are_free(reader, props.start_ts, mutations)
+            and (simple := plain.SimpleMutations.of(mutations)) is not None
+            and plain.are_free(reader, props.start_ts, simple)
         ):
             commit_ts = max(props.min_commit_ts, props.start_ts + 1, max_ts + 1)
             if not 0 < props.max_commit_ts < commit_ts:
                 txn.batch = plain.commit_records(
-                    reader, plain.without_checks(mutations), props.start_ts, commit_ts, props.txn_source
+                    reader, simple.without(kvrpcpb.Op.CheckNotExists), props.start_ts, commit_ts, props.txn_source
                 )
                 return commands.PrewriteResult(one_pc_commit_ts=commit_ts)
         return commands.prewrite_all(txn, reader, props, mutations, secondaries, publish)

@@ -12,7 +12,9 @@ keys do not exist. The keys have no lock and no record above start_ts, and keys 
 from __future__ import annotations
 
 import dataclasses
+import operator
 from collections.abc import Iterable, Sequence
+from itertools import compress, repeat
 from typing import Final
 
 from pytikv.codec import memcomparable
@@ -37,46 +39,77 @@ _OPS: Final = frozenset((kvrpcpb.Op.Put, kvrpcpb.Op.Del, _LOCK, INSERT, CHECK_NO
 _MUST_NOT_EXIST: Final = frozenset((INSERT, CHECK_NOT_EXISTS))
 _SIMPLE: Final = (b"P", b"D")
 _SHORT_VALUE: Final = ord("v")
+_BYTES: Final = [bytes((size,)) for size in range(SHORT_VALUE_MAX + 1)]
 
 
 # --- prewrite ---------------------------------------------------------------------------------------------------------
 
 
-def are_free(reader: MvccReader, start_ts: int, mutations: Sequence[Mutation]) -> bool:
-    """Return whether the mutations are simple, and nothing on their keys concerns the transaction `start_ts`.
+@dataclasses.dataclass(slots=True)
+class SimpleMutations:
+    """Mutations without assertions, as parallel lists. Many keys then need no object each."""
+
+    ops: list[kvrpcpb.Op]
+    keys: list[bytes]
+    """The encoded keys."""
+    values: list[bytes | None]
+    """The value of each put or insert, and None for the others."""
+
+    @staticmethod
+    def of(mutations: Iterable[Mutation]) -> SimpleMutations | None:
+        """Return `mutations` as lists, or None if one of them is not simple."""
+        ops, keys, values = [], [], []
+        for mutation in mutations:
+            if mutation.op not in _OPS or mutation.assertion != NO_ASSERTION:
+                return None
+            ops.append(mutation.op)
+            keys.append(mutation.key)
+            values.append(mutation.value)
+        return SimpleMutations(ops, keys, values)
+
+    def add_checks(self, keys: Sequence[bytes]) -> None:
+        """Add keys that must not exist, and are not written."""
+        self.ops += [CHECK_NOT_EXISTS] * len(keys)
+        self.keys += keys
+        self.values += [None] * len(keys)
+
+    def without(self, op: kvrpcpb.Op) -> SimpleMutations:
+        """Return the mutations with another operation than `op`."""
+        if op not in self.ops:
+            return self
+        kept = list(map(operator.ne, self.ops, repeat(op)))
+        return SimpleMutations(
+            list(compress(self.ops, kept)), list(compress(self.keys, kept)), list(compress(self.values, kept))
+        )
+
+
+def are_free(reader: MvccReader, start_ts: int, mutations: SimpleMutations) -> bool:
+    """Return whether a mutation leaves a record, and nothing on the keys concerns the transaction `start_ts`.
 
     Between a key and the next record there are no others. So new keys that are neighbours need only one search.
     """
-    if reader.has_any_lock([mutation.key for mutation in mutations]):
+    keys, ops = mutations.keys, mutations.ops
+    if ops.count(CHECK_NOT_EXISTS) == len(ops) or reader.has_any_lock(keys):
         return False
     # No key in [low, high) has a record.
-    low, (high, record) = b"", (b"", b"")
-    border, has_writes = encode_ts(start_ts), False
-    for mutation in mutations:
-        key, op = mutation.key, mutation.op
-        if op not in _OPS or mutation.assertion != NO_ASSERTION:
-            return False
+    low = high = record = b""
+    border, next_record = encode_ts(start_ts), reader.next_record
+    for key, op in zip(keys, ops):  # noqa: B905 (a keyword is slow)
         if not low <= key < high:
-            low, (high, record) = key, reader.next_record(key)
+            low = key
+            high, record = next_record(key)
         if high.startswith(key):
-            newest = high[-TS_BYTES:]
             # Newer timestamps sort first.
-            if newest < border or (newest == border and _is_rollback(record)):
+            if (newest := high[-TS_BYTES:]) <= border and (newest < border or _is_rollback(record)):
                 return False
             if op in _MUST_NOT_EXIST and reader.get_write(key, TS_MAX, start_ts) is not None:
                 return False
-        has_writes = has_writes or op != CHECK_NOT_EXISTS
-    return has_writes
+    return True
 
 
-def without_checks(mutations: Iterable[Mutation]) -> list[Mutation]:
-    """Return those simple mutations that leave a record."""
-    return [mutation for mutation in mutations if mutation.op != CHECK_NOT_EXISTS]
-
-
-def changed_keys(mutations: Iterable[Mutation]) -> list[bytes]:
+def changed_keys(mutations: SimpleMutations) -> list[bytes]:
     """Return the keys whose readers must wait for the commit. They need not wait at a key that is only locked."""
-    return [mutation.key for mutation in mutations if mutation.op != _LOCK]
+    return mutations.without(_LOCK).keys
 
 
 def _is_rollback(record: bytes) -> bool:
@@ -85,22 +118,25 @@ def _is_rollback(record: bytes) -> bool:
 
 
 def commit_records(
-    reader: MvccReader, mutations: Sequence[Mutation], start_ts: int, commit_ts: int, txn_source: int
+    reader: MvccReader, mutations: SimpleMutations, start_ts: int, commit_ts: int, txn_source: int
 ) -> WriteBatch:
     """Return the records of a transaction that commits simple mutations, except checks, in one step (1PC)."""
-    batch = WriteBatch()
+    batch, keys = WriteBatch(), mutations.keys
     before, after = Write(WriteType.PUT, start_ts, txn_source=txn_source).frame()
-    suffix = data_key(b"", commit_ts)
-    pairs = []
-    for one in mutations:
-        if one.op == _LOCK:
-            write = Write(WriteType.LOCK, start_ts, txn_source=txn_source)
-            write.last_change_ts, write.versions_to_last_change = _last_change(reader, one.key, start_ts)
-            pairs.append((one.key + suffix, write.encode()))
-        else:
-            pairs.append((one.key + suffix, _record(batch, one, start_ts, before, after)))
-    batch.put_all(CF_WRITE, pairs)
+    records = _records(batch, mutations, start_ts, before, after)
+    for at in _only_locked(mutations):
+        write = Write(WriteType.LOCK, start_ts, txn_source=txn_source)
+        write.last_change_ts, write.versions_to_last_change = _last_change(reader, keys[at], start_ts)
+        records[at] = write.encode()
+    batch.put_columns(CF_WRITE, list(map(operator.add, keys, repeat(encode_ts(commit_ts)))), records)
     return batch
+
+
+def _only_locked(mutations: SimpleMutations) -> Sequence[int]:
+    """Return the positions of the mutations that only lock their keys."""
+    if _LOCK not in mutations.ops:
+        return ()
+    return [at for at, op in enumerate(mutations.ops) if op == _LOCK]
 
 
 def _last_change(reader: MvccReader, key: bytes, start_ts: int) -> tuple[int, int]:
@@ -122,10 +158,11 @@ def prewrite_plainly(
     Return the min_commit_ts of an async commit, otherwise 0; or None if the general code must do the prewrite.
     """
     start_ts = props.start_ts
-    if props.is_pessimistic or props.skip_constraint_check or not are_free(reader, start_ts, mutations):
+    simple = None if props.is_pessimistic or props.skip_constraint_check else SimpleMutations.of(mutations)
+    if simple is None or not are_free(reader, start_ts, simple):
         return None
-    mutations = without_checks(mutations)
-    keys = [mutation.key for mutation in mutations]
+    simple = simple.without(CHECK_NOT_EXISTS)
+    keys = simple.keys
     lock = Lock(
         LockType.PUT,
         props.primary,
@@ -138,34 +175,35 @@ def prewrite_plainly(
     if secondaries is not None:
         lock.use_async_commit = True
         lock.min_commit_ts = max(props.min_commit_ts, start_ts + 1)
-        lock.min_commit_ts = publish(changed_keys(mutations), lock)
+        lock.min_commit_ts = publish(changed_keys(simple), lock)
         if 0 < props.max_commit_ts < lock.min_commit_ts:
             return None
-    before, after = lock.frame()
-    primary = memcomparable.encode(props.primary) if secondaries else b""
-    for mutation in mutations:
-        if mutation.op == _LOCK:
-            only_lock = dataclasses.replace(lock, lock_type=LockType.LOCK)
-            only_lock.last_change_ts, only_lock.versions_to_last_change = _last_change(reader, mutation.key, start_ts)
-            record = only_lock.encode()
-        else:
-            record = _record(txn.batch, mutation, start_ts, before, after)
-        if secondaries and mutation.key == primary:
-            record = dataclasses.replace(decode_lock(record), secondaries=secondaries).encode()
-        txn.batch.put(CF_LOCK, mutation.key, record)
+    records = _records(txn.batch, simple, start_ts, *lock.frame())
+    for at in _only_locked(simple):
+        only_lock = dataclasses.replace(lock, lock_type=LockType.LOCK)
+        only_lock.last_change_ts, only_lock.versions_to_last_change = _last_change(reader, keys[at], start_ts)
+        records[at] = only_lock.encode()
+    if secondaries and (primary := memcomparable.encode(props.primary)) in keys:
+        at = keys.index(primary)
+        records[at] = dataclasses.replace(decode_lock(records[at]), secondaries=secondaries).encode()
+    txn.batch.put_columns(CF_LOCK, keys, records)
     txn.new_locks += keys
     return lock.min_commit_ts if secondaries is not None else 0
 
 
-def _record(batch: WriteBatch, mutation: Mutation, start_ts: int, before: bytes, after: bytes) -> bytes:
-    """Return the lock or write record for a mutation. Add a long value to `batch`."""
-    value = mutation.value
-    if value is None:
-        return b"D%b%b" % (before, after)
-    if len(value) > SHORT_VALUE_MAX:
-        batch.put(CF_DEFAULT, data_key(mutation.key, start_ts), value)
-        return b"P%b%b" % (before, after)
-    return b"P%bv%c%b%b" % (before, len(value), value, after)
+def _records(batch: WriteBatch, mutations: SimpleMutations, start_ts: int, before: bytes, after: bytes) -> list[bytes]:
+    """Return the lock or write record of each put, and that of a delete for the others. Add long values to `batch`."""
+    deletion, short_head = b"D%b%b" % (before, after), b"P%bv" % before
+    records = []
+    for key, value in zip(mutations.keys, mutations.values):  # noqa: B905 (a keyword is slow)
+        if value is None:
+            records.append(deletion)
+        elif (size := len(value)) <= SHORT_VALUE_MAX:
+            records.append(short_head + _BYTES[size] + value + after)
+        else:
+            batch.put(CF_DEFAULT, data_key(key, start_ts), value)
+            records.append(b"P%b%b" % (before, after))
+    return records
 
 
 # --- commit -----------------------------------------------------------------------------------------------------------
