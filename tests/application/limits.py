@@ -98,7 +98,7 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
         **{f"TUNING:{name}": _COUNT for name in ("slow_factor", "spare_rows")},
         **{f"TUNING:{name}_bytes": _BYTES for name in ("head_start", "shared_range", "row", "trip")},
     },
-    "model.records": {"_WORTH_COMPRESSING": _BYTES, "_MAX_PARTS": _COUNT},
+    "model.records": {"_WORTH_COMPRESSING": _BYTES, "_MAX_PARTS": _COUNT, "_KEPT_UPDATES": _COUNT},
     "model.references": dict.fromkeys(
         ["FEW", "_REMEMBERED", "_PAGE", "_FIRST_PAGE_TO_REFUSE", "_SCANS_AT_ONCE", "_OWN_CHUNK", "_WORTH_A_SORT"],
         _COUNT,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import copy
+import operator
 import types
 import typing
 import warnings
@@ -33,6 +34,9 @@ R = TypeVar("R")
 
 REJECTIONS: Final = (TypeError, ValueError, LookupError, AttributeError)
 """The errors that a class's own code may raise for a value that it rejects."""
+_KEPT_UPDATES: Final = 64
+"""For so many sets of changed fields, a class remembers the other fields."""
+_Unnamed = tuple[list[str], Callable[[Any], tuple[Any, ...]]]
 
 
 class ReconstructedRecords(Records[R]):
@@ -40,12 +44,13 @@ class ReconstructedRecords(Records[R]):
 
     def replace(self, record: R, changes: Mapping[str, Any]) -> R:
         """Return a record with some fields changed. Raises RowError if a name or value does not fit."""
-        self.refuse_unknown(changes)
+        others, pick_others = self._unnamed(changes)
         try:
             if not changes:
                 return self._read_again(record)
             new = self._reconstructed(record, changes, changes.keys())
-            if others := _differing(record, new, self.fields.keys() - changes.keys()):
+            are_same = all(map(operator.is_, pick_others(record), pick_others(new)))
+            if not are_same and (others := _differing(record, new, others)):
                 new = self._assigned(new, self._underived(record, others, changes.keys()))
         except REJECTIONS as error:
             raise self.error(f"rejects the change: {explained(error)}", self.field_of(error)) from error
@@ -55,6 +60,23 @@ class ReconstructedRecords(Records[R]):
         if self.runs_code:
             self._refuse_ignored(record, new, changes)
         return new
+
+    def _unnamed(self, changes: Mapping[str, Any]) -> _Unnamed:
+        """Return the fields that `changes` does not name, and their picker. Raises RowError for an unknown name."""
+        known = self._unnamed_by_named
+        named = frozenset(changes)
+        if (found := known.get(named)) is None:
+            self.refuse_unknown(changes)
+            others = [name for name in self.fields if name not in named]
+            found = others, self.picker(others) if others else lambda _: ()
+            if len(known) >= _KEPT_UPDATES:
+                known.clear()
+            known[named] = found
+        return found
+
+    @cached_property
+    def _unnamed_by_named(self) -> dict[frozenset[str], _Unnamed]:
+        return {}
 
     def _refuse_dropped(self, new: R, name: str, given: object) -> None:
         """Raise RowError if the class ignored a key of the dict `given` for the field `name`, which may be a typo."""
@@ -156,7 +178,8 @@ class _Dataclass(ReconstructedRecords[R]):
         return self._assigned(record, {name: values[name] for name in late})
 
     def _reconstructed(self, record: R, changes: Mapping[str, Any], named: Collection[str]) -> R:
-        values = {name: getattr(record, name) for name in self.fields if name not in changes}
+        others, pick_others = self._unnamed(changes)
+        values = dict(zip(others, pick_others(record)))  # noqa: B905 (a keyword is slow)
         values.update(changes)
         return self.create(values)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import operator
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
@@ -20,6 +21,7 @@ PROGRAM: Final = "program"
 LOAD: Final = "load"
 UPKEEP: Final = "upkeep"
 """The source of a write by maintenance, which stores the same records in another encoding or under another key."""
+_is_exclusive: Final = operator.attrgetter("is_exclusive")
 
 
 class RowChange(Generic[R]):
@@ -55,9 +57,11 @@ class RowChange(Generic[R]):
         # The usual cases create few containers, because each one adds to the work of the garbage collector.
         if not before:
             self.before, self.deletes, self.kept = before, (), ()
-            self.claims = [entry for entry in new_entries if entry.is_exclusive]
+            self.claims = list(filter(_is_exclusive, new_entries))
             return
-        held = {entry.key: entry.value for entry in before}
+        held = {}
+        for entry in before:
+            held[entry.key] = entry.value
         if not new_entries:
             self.before, self.deletes, self.kept, self.claims = before, held, (), ()
             return

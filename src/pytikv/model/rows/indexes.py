@@ -112,6 +112,9 @@ def _untouched_entries(write: Write[Any], rows: list[RowChange[Any]]) -> dict[by
 
 def _guard_kept_entries(write: Write[Any], pending: Pending) -> None:
     """Let a serializable commit skip the unique entries that the written rows own, and check those rows instead."""
+    # Usually only the rows themselves were read.
+    if write.seen.keys() <= {row.row_key for row in write.rows}:
+        return
     for row in write.rows:
         for entry in row.before:
             is_read = write.seen.get(entry.key) == entry.value and entry.key not in pending.writes
@@ -148,12 +151,15 @@ class UniqueValues(WriteHook):
 
     def decide(self, write: Write[Any]) -> None:
         freed: set[bytes] = set()
-        for row in write.rows:
-            freed.update(row.deletes)
+        claiming = [row for row in write.rows if row.claims]
+        for row in write.rows if claiming else ():
+            if row.deletes:
+                freed.update(row.deletes)
         owners: dict[bytes, bytes] = {}
-        for row in write.rows:
+        stored = write.seen.get
+        for row in claiming:
             for entry in row.claims:
-                is_taken = write.seen and entry.key not in freed and write.is_foreign(entry, row)
+                is_taken = stored(entry.key) is not None and entry.key not in freed and write.is_foreign(entry, row)
                 if is_taken or owners.setdefault(entry.key, row.encoded_key) != row.encoded_key:
                     name = write.encoder.declared_indexes.get(entry.index_name, entry.index_name)
                     raise violation(write.encoder.schema.name, dataclasses.replace(entry, index_name=name))

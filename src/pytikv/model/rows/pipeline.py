@@ -238,12 +238,13 @@ def _add_omitted_entries(write: Write[Any]) -> None:
 def _first_keys(txn: AsyncTransaction, write: Write[Any], phases: Phases) -> list[bytes]:
     """Copy the transaction's properties into `write` for the hooks, and return the keys of the first read."""
     write.is_pessimistic, write.is_serializable = txn.is_pessimistic, is_serializable(txn)
-    write.has_old_rows_at_hand = not needs_request(txn, write.places())
+    places = write.places()
+    write.has_old_rows_at_hand = not needs_request(txn, places)
     write.prefetch_hooks = phases.keys_ahead
     keys = phases.first_keys(write)
     if write.has_old_rows_at_hand:
         # The old rows show which unique values change, often none. `read_more` asks only for those.
-        return [key for key in keys if not needs_request(txn, (key,))]
+        return keys if keys == places else [key for key in keys if not needs_request(txn, (key,))]
     return keys
 
 

@@ -26,6 +26,7 @@ from pytikv.model.storage.stored_rows import StoredRow
 
 R = TypeVar("R")
 Compute = Callable[[Any], Mapping[str, Any] | None]
+_SCALARS: Final = frozenset({type(None), bool, int, float, str, bytes})
 _UNREAD: Final = Write.Options(may_assume_new=True)
 
 
@@ -221,12 +222,21 @@ class Writer(Generic[R]):
         return await self.pipeline.run(txn, write, within)
 
     def _checking(self, compute: Compute) -> Compute:
-        return lambda record: self._checked(compute(record))
+        """Return a function that calls `compute`, and checks the changes that it returns."""
+        checked_names: tuple[str, ...] = ()
 
-    def _checked(self, changes: Mapping[str, Any] | None) -> Mapping[str, Any] | None:
-        if changes is not None:
-            self.check_changes(changes)
-        return changes
+        def checked(record: Any) -> Mapping[str, Any] | None:
+            nonlocal checked_names
+            changes = compute(record)
+            if changes:
+                names = tuple(changes)
+                # Most rows get the same fields, and only an object of another library can be refused for its value.
+                if names != checked_names or not _SCALARS.issuperset(map(type, changes.values())):
+                    self.check_changes(changes)
+                    checked_names = names
+            return changes
+
+        return checked
 
     async def delete(self, txn: AsyncTransaction, keys: Sequence[Any]) -> int:
         """Delete rows with their entries. Return how many existed and were not expired."""

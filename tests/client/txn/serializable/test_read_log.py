@@ -1,12 +1,13 @@
 """The read log checks every range that counts, whichever pages it has folded and whichever reads turn out void."""
 
+import itertools
 import random
 
 import pytest
 
 from pytikv.client.txn.serializable import read_log
 from pytikv.client.txn.serializable.read_log import ReadLog, Unused
-from pytikv.client.txn.serializable.read_ranges import ScanKind
+from pytikv.client.txn.serializable.read_ranges import ReadRange, ScanKind, existence
 
 KEYS = [bytes([number]) for number in range(1, 14)]
 WHOLE = ScanKind(keys_only=False, hides_records=False)
@@ -50,3 +51,12 @@ def test_a_key_that_a_query_read_twice_is_checked_although_one_read_was_unused(p
     reads.note_keys(list(found), found, part)
     keys, _, _ = reads.used()
     assert list(keys) == [b"twice"]
+
+
+@pytest.mark.parametrize("part", [None, existence])
+def test_several_writes_change_a_range_if_one_of_them_does(part):
+    read_range = ReadRange(ScanKind(False, False, part), b"a", b"z", [(b"b", b"old"), (b"d", b"old")], 2, frozenset())
+    for values in itertools.product([..., None, b"old", b"new"], repeat=3):
+        writes = {key: value for key, value in zip([b"b", b"c", b"d"], values, strict=True) if value is not ...}
+        expected = any(read_range.is_changed_by(key, value) for key, value in writes.items())
+        assert read_range.is_changed_by_any(writes) == expected

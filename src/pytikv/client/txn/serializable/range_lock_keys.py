@@ -71,11 +71,8 @@ def _later_end(one: bytes, other: bytes) -> bytes:
 def _is_changed(read_range: ReadRange, buffer: WriteBuffer) -> bool:
     keys = buffer.sorted_keys()
     end = bisect_left(keys, read_range.end) if read_range.end else len(keys)
-    for at in range(bisect_left(keys, read_range.start), end):
-        entry = buffer.written(keys[at])
-        if entry is not None and read_range.is_changed_by(keys[at], entry.found):
-            return True
-    return False
+    within = keys[bisect_left(keys, read_range.start) : end]
+    return bool(within) and read_range.is_changed_by_any(buffer.found_among(within))
 
 
 def lock_key_for(key: bytes, ranges: RangesByLockKey) -> bytes:

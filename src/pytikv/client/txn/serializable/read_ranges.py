@@ -166,6 +166,14 @@ class ReadRange(NamedTuple):
             return (old is None) != (new is None)
         return not self._is_alike(old, new)
 
+    def is_changed_by_any(self, writes: Mapping[bytes, bytes | None]) -> bool:
+        """Like `is_changed_by`, for several keys of the range."""
+        if self.kind.part is existence and not isinstance(self.pairs, Digest) and 2 * len(writes) > self.length:
+            # An update of a query's rows writes most keys, so one set is cheaper than a search for each.
+            stored = set(map(_key_of, self.pairs))
+            return any((key in stored) == (new is None) for key, new in writes.items())
+        return any(itertools.starmap(self.is_changed_by, writes.items()))
+
     def _is_alike(self, old: bytes | None, new: bytes | None) -> bool:
         if old is None or new is None or self.kind.part is None:
             return old == new
