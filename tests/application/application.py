@@ -45,7 +45,7 @@ from tests.application.workload.writes import first_rows
 @contextlib.contextmanager
 def as_separate_processes() -> Iterator[None]:
     """Each program sees only its own tables, although it shares the process with all releases and earlier runs."""
-    with mock.patch("pytikv.model.binding.binding.declared_tables", running_tables):
+    with mock.patch("pytikv.model.references.relations.declared_tables", running_tables):
         yield
 
 

@@ -106,7 +106,7 @@ class _Backend(EmbeddedTxn):
         await self.direct.travel(self.rt)
         return await super().get(*arguments, **options)
 
-    async def _run(self, keys: float, command: Callable[..., Any], *arguments: Any) -> Any:
+    async def _run(self, keys: float, deadline: float, command: Callable[..., Any], *arguments: Any) -> Any:
         await self.direct.travel(self.rt)
         return command(*arguments)
 
@@ -127,6 +127,9 @@ class _Backend(EmbeddedTxn):
     def _region_of(self, key: bytes) -> bytes:
         at = bisect.bisect_right(self.direct.borders, key)
         return self.direct.borders[at - 1] if at else b""
+
+    def fast_region(self, start_key: bytes, end_key: bytes, context: Any) -> Any:
+        return super().fast_region(start_key, end_key, context) if self.direct.is_embedded else None
 
     async def find(self, key: bytes, call: Call) -> bytes:
         return self._region_of(key)

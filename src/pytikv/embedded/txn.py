@@ -408,13 +408,16 @@ class EmbeddedTxn(EmbeddedPd):
         return list(found), list(found.values())
 
     async def scan(self, region: Any, request: kvrpcpb.ScanRequest, call: Call | None, context: RequestContext) -> Any:
-        if call is None:
-            call = self.call()
-            try:
-                return await self.scan(region, request, call, context)
-            except AnswerTooLarge:
-                # The caller's slow path asks for fewer pairs.
-                return call
+        if call is not None:
+            return await self._scan(region, request, call, context)
+        call = self.call()
+        try:
+            return await self._scan(region, request, call, context)
+        except AnswerTooLarge:
+            # The caller's slow path asks for fewer pairs.
+            return call
+
+    async def _scan(self, region: Any, request: kvrpcpb.ScanRequest, call: Call, context: RequestContext) -> Any:
         is_plain = context.isolation == DEFAULT_CONTEXT.isolation and not request.sample_step
         deadline = call.backoffer.deadline
         if is_plain and self.rt.now() < deadline:
