@@ -11,7 +11,7 @@ from _pytest.assertion.rewrite import AssertionRewritingHook
 sys.dont_write_bytecode = False
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
-# pytest rewrites the assertions of each package that has a plugin, which takes three times as long as compiling it.
+# pytest rewrites the assertions of each package that has a plugin, which takes twice as long as compiling it.
 # The processes that tests start could not use the result either.
 for finder in sys.meta_path:
     if isinstance(finder, AssertionRewritingHook):
