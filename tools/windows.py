@@ -10,6 +10,7 @@ Wine is kept in `.cache/windows`. The script itself needs `packaging` and `setup
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import os
 import re
@@ -19,7 +20,8 @@ import struct
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from packaging.markers import Marker
@@ -92,8 +94,9 @@ def install_wine() -> None:
 
 def create_prefix() -> None:
     """Create Wine's Windows folder, and add a library that extensions in Rust need and that Wine 8 lacks."""
-    run_quietly("wineboot")
-    run_quietly("wine", "winecfg", "-v", "win10")
+    PREFIX.mkdir(exist_ok=True)
+    with wine_server():
+        run_quietly("wine", "winecfg", "-v", "win10")
     library = PREFIX / "drive_c" / "windows" / "system32" / "bcryptprimitives.dll"
     if library.exists():
         return
@@ -147,21 +150,33 @@ def run_quietly(*command: str) -> None:
         subprocess.run(command, env=wine_environment(), stdin=subprocess.DEVNULL, stdout=log, stderr=log, check=True)
 
 
+def has_server() -> bool:
+    return subprocess.run(["wineserver", "--kill=0"], env=wine_environment(), capture_output=True).returncode == 0
+
+
+@contextlib.contextmanager
+def wine_server() -> Iterator[None]:
+    """Run Wine's server in this session; see `run_in_own_session`. It ends a second after its last program."""
+    # Debian's server needs two calls to replace its temporary folder, and two at once would choose different ones.
+    has_server()
+    has_server()
+    with subprocess.Popen(["wineserver", "--foreground", "--persistent=1"], env=wine_environment()) as server:
+        # A program that found no server would start one in another session. This one exits if another is running.
+        while server.poll() is None and not has_server():
+            time.sleep(0.05)
+        # Wine's services would otherwise start with Python, inherit its pipes and keep them open.
+        run_quietly("wineboot")
+        yield
+
+
 def run_python(arguments: list[str]) -> int:
     """Run python.exe and return its exit code. Under Wine it starts only if its standard streams are pipes."""
-    # Wine's services would otherwise start with Python, inherit its pipes and keep them open.
-    run_quietly("wineboot")
     command = ["wine", str(PYTHON / "python.exe"), *arguments]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-    # Each use of a file is a round trip to Wine's server. Linux divides the cores among sessions, so in a session of
-    # its own, Python does not queue behind the other steps of CI after each reply.
-    with subprocess.Popen(command, env=wine_environment(), start_new_session=True, **pipes) as python:
+    with wine_server(), subprocess.Popen(command, env=wine_environment(), **pipes) as python:
         assert python.stdin is not None
         assert python.stdout is not None
         python.stdin.close()
-        # The terminal's signals do not reach another session.
-        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-            signal.signal(number, lambda received, _: python.send_signal(received))
         while output := os.read(python.stdout.fileno(), 1 << 16):
             sys.stdout.buffer.write(output)
             sys.stdout.buffer.flush()
@@ -189,5 +204,17 @@ def main() -> int:
     return 0 if sys.argv[1:] == ["--install"] else run_python(sys.argv[1:])
 
 
+def run_in_own_session() -> int:
+    """Run this script again in a new session, and pass on the signals of the terminal.
+
+    An import makes dozens of round trips to Wine's server. Linux divides the cores among sessions, so if Python and the
+    server have one to themselves, neither waits behind other programs for its turn to answer.
+    """
+    with subprocess.Popen([sys.executable, *sys.argv], start_new_session=True) as script:
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            signal.signal(number, lambda received, _: os.killpg(script.pid, received))
+    return script.returncode
+
+
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main() if os.getsid(0) == os.getpid() else run_in_own_session())
