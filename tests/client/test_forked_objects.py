@@ -120,9 +120,11 @@ def hold_in_another_thread(lock, work):
     thread = threading.Thread(target=hold)
     thread.start()
     is_held.wait()
-    result = start_child(work)
-    is_forked.set()
-    thread.join()
+    try:
+        result = start_child(work)
+    finally:
+        is_forked.set()
+        thread.join()
     return result()
 
 

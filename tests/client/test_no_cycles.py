@@ -20,6 +20,7 @@ from pytikv.wire.client_connection import ClientConnection
 from pytikv.wire.errors import ConnectFailed, ConnectionLost, RpcError, Status
 from tests.support.every_call import CALLS, LEFT_OUT, Clients, done, inside, prepare, run_now
 from tests.support.waiting import until_async
+from tests.support.windows import posix_only
 
 TWINS = {
     "blocking": (pytikv.RawClient, pytikv.TransactionClient),
@@ -285,6 +286,7 @@ def test_a_timestamp_that_comes_too_late(server):
     check_event(server.url, wait_in_vain)
 
 
+@posix_only("the Proactor loop leaves a cycle of its own after a failed connect")
 def test_a_connection_that_is_refused(server_url):
     async def connect_in_vain(_):
         rt = AioRuntime()

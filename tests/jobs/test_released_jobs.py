@@ -6,6 +6,7 @@ comes from the function `write_NAME`, and has a job that has done a part of twel
 
 import json
 import os
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -274,13 +275,13 @@ def write_load_in_store(db):
     write_load(db, in_store=True)
 
 
-WITH_PROC = pytest.mark.skipif(not HERE.exists(), reason="this system has no fixed name for the current folder")
+WITH_PROC = pytest.mark.skipif(sys.platform != "linux", reason="this system has no fixed name for the current folder")
 LOADS = [("load", False), pytest.param("load_in_store", True, marks=WITH_PROC)]
 
 
 def edit_unnoticed(name, old, new):
     """Change a file and keep its size and time, so that a load notices the change only if it reads that row."""
-    Path(name).write_text(Path(name).read_text().replace(old, new))
+    Path(name).write_bytes(Path(name).read_bytes().replace(old.encode(), new.encode()))
     backdate(name)
 
 

@@ -19,6 +19,7 @@ from pytikv.jobs.source_modules import ModuleSource
 from tests.jobs.order_jobs import backfill, filled, place, raise_by_files, served
 from tests.jobs.orders import ROWS
 from tests.support.executors import Elsewhere
+from tests.support.windows import posix_only
 
 __all__ = ["filled", "place", "served"]
 
@@ -216,6 +217,7 @@ def test_a_file_with_a_date_in_the_future_has_a_known_source(tmp_path):
         ("before the process", "later", False),
     ],
 )
+@posix_only("on Windows, the ctime is that of the creation")
 def test_an_entrypoint_that_changes_only_the_mode_of_a_file_leaves_its_source_known(
     tmp_path, written_at, touched_at, is_known
 ):

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 import signal
 import sys
 import traceback
@@ -110,3 +111,8 @@ def _skip_if_explained(report: pytest.CollectReport | pytest.TestReport, error: 
     if needs_posix(error):
         report.outcome = "skipped"
         report.longrepr = (__file__, 1, _REASON)
+
+
+def copy_open_store(source: str | Path, target: Path) -> None:
+    """Copy the folder of a store, as a crash would leave it. Windows lets nobody read RocksDB's empty lock file."""
+    shutil.copytree(source, target, ignore=shutil.ignore_patterns("LOCK"))

@@ -332,7 +332,9 @@ def test_a_port_that_speaks_http1_fails_at_once(with_pd) -> None:
 
         with_pd([f"127.0.0.1:{listener.getsockname()[1]}"], main, connect=False)
     finally:
-        listener.shutdown(socket.SHUT_RDWR)
+        # Linux needs this to end the `accept`. Other systems refuse it, and end it at the close.
+        with contextlib.suppress(OSError):
+            listener.shutdown(socket.SHUT_RDWR)
         listener.close()
         thread.join()
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import itertools
+import os
 import random
 import re
 import subprocess
@@ -72,12 +73,12 @@ def test_splits_while_reading_and_writing(serving, mode: str) -> None:
 
 def modules_of(work: Callable[[], object]) -> set[str]:
     """Return the modules of pytikv whose functions `work` calls in this thread."""
-    top = f"{Path(pytikv.__file__).parent}/"
+    top = f"{Path(pytikv.__file__).parent}{os.sep}"
     found: set[str] = set()
 
     def note(frame: FrameType, event: str, _: object) -> None:
         if event == "call" and frame.f_code.co_filename.startswith(top):
-            found.add(frame.f_code.co_filename.removeprefix(top))
+            found.add(frame.f_code.co_filename.removeprefix(top).replace(os.sep, "/"))
 
     sys.setprofile(note)
     try:
@@ -88,7 +89,7 @@ def modules_of(work: Callable[[], object]) -> set[str]:
 
 
 def test_a_get_passes_through_the_modules_that_the_docs_name(serving) -> None:
-    page = (ROOT / "docs" / "design" / "request-path.md").read_text()
+    page = (ROOT / "docs" / "design" / "request-path.md").read_text("utf-8")
     table = page.partition("\n## A get, step by step\n")[2].partition("\n\nThe context of the request")[0]
     with serving("1") as server, server.connect() as kv:
         kv.put(b"k", b"v")

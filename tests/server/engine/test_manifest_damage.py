@@ -1,13 +1,13 @@
 """A store whose list of data files is damaged does not open, and keeps its files."""
 
 import os
-import shutil
 
 import pytest
 
 from pytikv.errors import StorageError
 from pytikv.server.engine.rocks import RocksEngine
 from tests.server.engine.compacting import compact_files
+from tests.support.windows import copy_open_store
 
 CFS = ("default", "write")
 
@@ -33,7 +33,7 @@ def store(request, tmp_path):
         compact_files(engine, cf)
     engine.put("write", b"b", b"2")
     engine.flush()
-    shutil.copytree(tmp_path / "closed", tmp_path / "killed")
+    copy_open_store(tmp_path / "closed", tmp_path / "killed")
     engine.close()
     return tmp_path / request.param
 

@@ -22,6 +22,7 @@ from pytikv.rt.aio import AioRuntime
 from pytikv.server.engine.rocks import RocksEngine
 from pytikv.server.serve import ServeConfig, Server
 from tests.server.engine.compacting import compact_files
+from tests.support.windows import copy_open_store
 
 DURABLE, WRITTEN = 600, 1000
 """How many keys the store has flushed, and written."""
@@ -35,7 +36,7 @@ class StoreCopy:
         self.flushed_bytes = flushed_bytes
 
     def copy(self, to: Path) -> Path:
-        shutil.copytree(self.path, to)
+        copy_open_store(self.path, to)
         return to
 
 
@@ -57,7 +58,7 @@ def image(tmp_path_factory: pytest.TempPathFactory) -> StoreCopy:
     engine.flush()
     size = log_of(root / "live").stat().st_size
     write(engine, range(DURABLE, WRITTEN))
-    shutil.copytree(root / "live", root / "image")
+    copy_open_store(root / "live", root / "image")
     engine.close()
     return StoreCopy(root / "image", size)
 
@@ -184,7 +185,7 @@ def two_logs(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The store has started its second log, but the first log is not yet a data file."""
     root = tmp_path_factory.mktemp("two")
     engine = RocksEngine(str(root / "live"))
-    shutil.copytree(root / "live", root / "image")
+    copy_open_store(root / "live", root / "image")
     first = log_of(root / "live")
     write(engine, range(500))
     os.link(first, root / "image" / "first")
@@ -216,7 +217,7 @@ def test_the_option_of_embedded_stores(tmp_path: Path, how: Callable[[bytearray,
     with pytikv.RawClient.connect(f"embedded://{live}") as kv:
         for n in range(100):
             kv.put(b"%03d" % n, b"v" * 100)
-        shutil.copytree(live, copy)
+        copy_open_store(live, copy)
     log = log_of(copy)
     damage_log(log, 0, how, log.stat().st_size // 2)
     with pytest.raises(StorageError, match="durable writes are lost"):

@@ -19,6 +19,7 @@ from pytikv.server.engine.memory import MemoryEngine
 from pytikv.server.engine.meta import EngineMeta, check_format, stored_api_version
 from pytikv.server.engine.rocks import RocksEngine
 from tests.server.engine.compacting import compact_files
+from tests.support.windows import IS_WINDOWS, has_modes
 
 
 def fill(path: Path, *, compact: bool = False) -> None:
@@ -63,7 +64,7 @@ def test_a_range_deletion_does_not_leave_many_keys_in_the_buffer(tmp_path: Path,
 def test_data_survives_a_reopen(tmp_path: Path) -> None:
     path = tmp_path / "a b ü" / "db"
     engine = RocksEngine(str(path))
-    assert stat.S_IMODE(path.stat().st_mode) == 0o700
+    assert IS_WINDOWS or stat.S_IMODE(path.stat().st_mode) == 0o700
     engine.put("default", b"k", b"v")
     engine.close()
     engine = RocksEngine(str(path))
@@ -420,6 +421,7 @@ def test_a_file_counts_only_for_the_size_of_its_own_column_family(tmp_path: Path
         ("", False, 0o2775),
     ],
 )
+@has_modes
 def test_others_lose_their_access_to_an_empty_folder_of_ours(tmp_path, monkeypatch, content, is_ours, mode):
     path = tmp_path / "store"
     (path / content).mkdir(parents=True)
@@ -430,6 +432,7 @@ def test_others_lose_their_access_to_an_empty_folder_of_ours(tmp_path, monkeypat
     assert stat.S_IMODE(path.stat().st_mode) == mode
 
 
+@has_modes
 def test_a_store_opens_on_a_file_system_without_permissions(tmp_path, monkeypatch):
     asked = []
 

@@ -1,5 +1,6 @@
 """A worker of `multiprocessing` finishes the background work of its clients, as a program does."""
 
+import multiprocessing
 import subprocess
 import sys
 
@@ -30,6 +31,8 @@ if __name__ == "__main__":
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize("method", ["fork", "forkserver", "spawn"])
 def test_a_worker_leaves_no_locks(new_place, tmp_path, method):
+    if method not in multiprocessing.get_all_start_methods():
+        pytest.skip("Windows cannot fork")
     place, program = new_place("served v2"), tmp_path / "program.py"
     program.write_text(PROGRAM)
     subprocess.run([sys.executable, program, place.url, method], timeout=120, check=True)
