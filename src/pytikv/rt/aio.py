@@ -577,7 +577,7 @@ async def _accept(
 
 
 async def _next_connection(listening: socket.socket) -> socket.socket:
-    if sys.platform == "win32":
+    if sys.platform == "win32" and isinstance(asyncio.get_running_loop(), asyncio.ProactorEventLoop):
         # The Proactor loop's accept logs an error and leaks a socket for each connection that was reset.
         while not select.select([listening], [], [], 0)[0]:
             await asyncio.to_thread(select.select, [listening], [], [], _ACCEPT_PAUSE_S)
