@@ -23,7 +23,7 @@ from pytikv.client.txn.writes.committer import Committer
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.mvcc.errors import KeyIsLocked
 from tests.support.rivals import as_rival
-from tests.support.waiting import until
+from tests.support.waiting import error_at_timeout, until
 from tests.support.windows import posix_only
 
 
@@ -351,10 +351,13 @@ def test_a_hot_key_is_tried_for_as_long_as_there_is_time(target: str, monkeypatc
 
         db.run(add)
         assert len(tries) == 15
-        with pytest.raises(pytikv.WriteConflict, match=r"gave up after \d+ attempts in"):
-            db.with_options(timeout=1, isolation="SI").run(
-                lambda txn: (txn.put(b"k", b"mine"), commit(db, k=b"theirs"))
-            )
+
+        def always_lose(timeout: float) -> None:
+            view = db.with_options(timeout=timeout, isolation="SI")
+            view.run(lambda txn: (txn.put(b"k", b"mine"), commit(db, k=b"theirs")))
+
+        error = error_at_timeout(always_lose, 1, match=r"gave up after \d+ attempts in")
+        assert isinstance(error, pytikv.WriteConflict)
 
     async def body() -> None:
         async with await pytikv.AsyncTransactionClient.connect(target) as db:

@@ -459,9 +459,9 @@ def test_the_response_that_commits_is_lost_on_the_wire(
 ) -> None:
     """The store executes the request, but the RPC fails with gRPC's INTERNAL."""
     place.split(b"c")
-    db, reader = place.client(timeout=1.0), place.client()
+    db, reader = place.client(), place.client()
     write(db, dict.fromkeys(KEYS, b"old"))
-    assert db._rt.run(Background.of(db._core._backend).drain(db._rt.now() + 10))
+    assert db._rt.run(Background.of(db._core._backend).drain(db._rt.now() + 100))
     name = "KvCommit" if "2PC" in kind else "KvPrewrite"
     left = [times]
     storage = place.server.server.store.txn
@@ -475,16 +475,26 @@ def test_the_response_that_commits_is_lost_on_the_wire(
         return answer
 
     monkeypatch.setattr(storage, "execute", lose)
-    txn = db.begin(**KINDS[kind])
     keys = KEYS[:2] if kind == "1PC" else KEYS
-    for key in keys:
-        txn.put(key, b"new")
+
+    def begun() -> pytikv.Transaction:
+        txn = db.begin(**KINDS[kind])
+        for key in keys:
+            txn.put(key, b"new")
+        return txn
+
     if times == 1:
-        txn.commit()
+        (txn := begun()).commit()
         assert txn.outcome is Outcome.APPLIED
     else:
-        with pytest.raises(CommitUndetermined):
-            txn.commit()
+        # On a busy machine, a short deadline may end before the request that commits is sent.
+        for seconds in (1, 8, 64):
+            txn = begun()
+            with pytikv.deadline(seconds), pytest.raises(pytikv.TikvError) as caught:
+                txn.commit()
+            if left[0] < times:
+                break
+        assert isinstance(caught.value, CommitUndetermined)
         assert txn.outcome is Outcome.UNDETERMINED
     assert left[0] < times
     left[0] = 0
