@@ -31,7 +31,8 @@ PROTOBUF_TESTS := $(addprefix tests/client/,test_every_write.py test_iterables.p
                     watch/test_recorded.py)
 # Windows has other sockets, event loops, clocks, file locks, paths, pipes and processes.
 WINDOWS_TESTS := $(addprefix tests/,test_systems.py rt/test_readiness.py rt/test_rt_conformance.py rt/test_rt_tls.py \
-                   embedded/test_embedded_txn.py::test_every_way_to_commit settings/test_url.py) \
+                   embedded/test_embedded_txn.py::test_every_way_to_commit settings/test_url.py \
+                   client/watch/test_lifetime.py::test_ctrl_c_ends_the_wait_and_a_signal_handler_may_close_the_watch) \
                  $(foreach page,README.md docs/tutorial.md,'tests/project/docs/test_examples.py::test_python_examples[$(page)]') \
                  'tests/project/docs/test_examples.py::test_console_examples[docs/tutorial.md]'
 WINDOWS       := $(BIN)/python tools/windows.py

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-import signal
 import socket
 import subprocess
 import sys
@@ -37,7 +36,7 @@ from pytikv.testing import ServerProcess
 from pytikv.tools.cli.project import split_spec
 from tests.support.command_line import run, url
 from tests.support.serving import Serving
-from tests.support.windows import IS_WINDOWS
+from tests.support.windows import IS_WINDOWS, press_ctrl_c
 
 __all__ = ["run", "url"]
 
@@ -264,14 +263,6 @@ def test_local_clusters_are_refused(run):
 
 
 # --- waits ------------------------------------------------------------------------------------------------------------
-
-
-def press_ctrl_c() -> None:
-    if IS_WINDOWS:
-        # As with the console's Ctrl-C, the handler runs in another thread, and no system call is interrupted.
-        signal.raise_signal(signal.SIGINT)
-    else:
-        signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
 
 
 def test_ctrl_c_ends_the_wait_for_a_silent_server():

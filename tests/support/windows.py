@@ -12,6 +12,7 @@ import re
 import shutil
 import signal
 import sys
+import threading
 import traceback
 from collections.abc import Generator
 from pathlib import Path
@@ -116,3 +117,12 @@ def _skip_if_explained(report: pytest.CollectReport | pytest.TestReport, error: 
 def copy_open_store(source: str | Path, target: Path) -> None:
     """Copy the folder of a store, as a crash would leave it. Windows lets nobody read RocksDB's empty lock file."""
     shutil.copytree(source, target, ignore=shutil.ignore_patterns("LOCK"))
+
+
+def press_ctrl_c() -> None:
+    """Interrupt the main thread as the terminal would."""
+    if IS_WINDOWS:
+        # As with the console's Ctrl-C, the handler runs in another thread, and no system call is interrupted.
+        signal.raise_signal(signal.SIGINT)
+    else:
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)

@@ -17,6 +17,7 @@ from tests.client.watch.conftest import QUICK, take, told, write
 from tests.support import served_stores
 from tests.support.serving import Serving
 from tests.support.waiting import until, until_async
+from tests.support.windows import press_ctrl_c
 
 
 def is_waiting(watch):
@@ -51,10 +52,7 @@ def test_a_deadline_ends_the_wait_but_not_the_watch(db, watcher):
 
 
 def signal_when_waiting(watch):
-    main = threading.get_ident()
-    thread = threading.Thread(
-        target=lambda: (until(lambda: is_waiting(watch)), signal.pthread_kill(main, signal.SIGINT))
-    )
+    thread = threading.Thread(target=lambda: (until(lambda: is_waiting(watch)), press_ctrl_c()))
     thread.start()
     return thread
 
