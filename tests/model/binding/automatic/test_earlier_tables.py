@@ -10,6 +10,7 @@ import pytest
 import pytikv
 from pytikv.backup import restore
 from pytikv.model import Index, RowError, SchemaError, Table, UniqueViolation, columns
+from tests.model.binding.automatic import renames_0_6
 from tests.model.binding.automatic import sample_0_6 as old
 from tests.model.binding.automatic.tables import dicts, pairs, record, table
 from tests.support import earlier_release, released_classes, released_items, released_rows, unconverted_rows
@@ -200,6 +201,15 @@ def test_a_rename_that_is_not_declared_reads_no_blanks(db_0_6):
         old.renamed().get(db_0_6, 1)
     with pytest.raises(SchemaError, match="may have renamed it"):
         table("half", title=TEXT).get(db_0_6, 1)
+
+
+def test_a_rename_may_be_left_out_only_if_apply_has_removed_it(db):
+    store(db, json.loads(Path(renames_0_6.__file__).with_suffix(".json").read_text()))
+    rewritten = renames_0_6.without_rename("rewritten")
+    assert [row.email for row in read(db, rewritten)] == ["n0", "n1", "n2", "n3"]
+    assert_opens(db, rewritten)
+    with pytest.raises(SchemaError, match=r"declare renamed={'mail': 'email'}"):
+        renames_0_6.without_rename("not-rewritten").get(db, 0)
 
 
 def test_a_validator_that_changes_an_indexed_value_is_noticed_before_the_first_write(db_0_6):

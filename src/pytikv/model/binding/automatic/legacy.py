@@ -124,7 +124,10 @@ def type_conflicts(schema: StoredSchema, past: LegacyMetadata, described: Descri
 
 def _of_names(own: StoredSchema, past: LegacyMetadata, described: Description) -> Iterator[str]:
     names = {name for field in own.fields.values() for name in field.stored_names}
+    finished = _finished_renames(past, described)
     for old, new in (past.row.renamed | described.renames).items():
+        if (old, new) in finished:
+            continue
         if new in names and old not in names and _may_lack(past.row, described, (TOP, new)):
             yield f"old rows may store the field {new!r} as {old!r}: declare renamed={{{old!r}: {new!r}}}"
     new_fields, omitted = _new_fields(own, past), _omitted_fields(own, past)
@@ -133,6 +136,21 @@ def _of_names(own: StoredSchema, past: LegacyMetadata, described: Description) -
             f"the class has a new field {new_fields[0].name!r} and lacks the field {omitted[0]!r}, so it may have "
             f"renamed it: {_ADOPT_AS_STORED}"
         )
+
+
+def _finished_renames(past: LegacyMetadata, described: Description) -> set[tuple[str, str]]:
+    """Return the old and new name of each rename that `table apply` has removed from the description.
+
+    It did so only if every row had the new name. The catalog row lists the rename nevertheless.
+    """
+    applied = [cls for cls in past.noted_classes if cls.digest in described.earlier]
+    stored_names = {field.stored_name for field in described.fields.values()}
+    return {
+        (old, new)
+        for cls in applied
+        for old, new in cls.renames.items()
+        if new in stored_names and old not in stored_names and old not in described.renames
+    }
 
 
 def _changed_defaults(own: StoredSchema, past: LegacyMetadata) -> Iterator[str]:

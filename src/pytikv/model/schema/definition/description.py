@@ -91,6 +91,10 @@ class Description:
     """A `FileDescriptorSet` with that message and all that it uses."""
     has_meanings: bool = True
     """False if an early version of pytikv stored the description, without enum member names and constraints."""
+    digest: str = dataclasses.field(default="", compare=False)
+    """The identifier that an earlier version of pytikv has stored with the description."""
+    earlier: tuple[str, ...] = dataclasses.field(default=(), compare=False)
+    """The digests of the stored descriptions that this one has replaced."""
 
     @property
     def place(self) -> TableLocation:

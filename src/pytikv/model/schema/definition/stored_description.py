@@ -106,6 +106,8 @@ def _description(held: Any, place: TableLocation) -> Description:
         message=held.get("message", ""),
         descriptor=base64.b64decode(held.get("descriptor", "")),
         has_meanings=bool(held.get("meanings")),
+        digest=held.get("digest", ""),
+        earlier=tuple(held.get("earlier", ())),
     )
 
 
