@@ -60,7 +60,7 @@ def test_ordinary_paths_are_not_refused(data, tmp_path, name):
     assert (tmp_path / name / "manifest.json").exists()
 
 
-@pytest.mark.parametrize("url", ["memory://place/x", "{here}/x"])
+@pytest.mark.parametrize("url", ["memory://place/x", pytest.param("{here}/x", marks=any_name)])
 @pytest.mark.parametrize("query", ["X-Amz-Signature=hunter2", "hunter2", "token=a@hunter2"])
 def test_a_query_is_refused_and_not_shown(data, tmp_path, url, query):
     url = f"{url.format(here=tmp_path.as_uri())}?{query}"

@@ -36,6 +36,7 @@ from tests.support.frozen import backdate, freeze, opened, reserved_pairs
 from tests.support.released_items import Item, Shelf, items, with_reference
 from tests.support.sample_paths import JOBS_0_4
 from tests.support.table_parts import encoded_key_of, layout_of, row_key_of
+from tests.support.windows import posix_only
 
 ITEMS = [Item(number, number % 3) for number in range(12)]
 PAIRS = {b"key %02d" % number: b"value %d" % number for number in range(12)}
@@ -276,7 +277,10 @@ def write_load_in_store(db):
 
 
 WITH_PROC = pytest.mark.skipif(sys.platform != "linux", reason="this system has no fixed name for the current folder")
-LOADS = [("load", False), pytest.param("load_in_store", True, marks=WITH_PROC)]
+LOADS = [
+    pytest.param("load", False, marks=posix_only("the sample has a path with slashes")),
+    pytest.param("load_in_store", True, marks=WITH_PROC),
+]
 
 
 def edit_unnoticed(name, old, new):

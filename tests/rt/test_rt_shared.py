@@ -130,18 +130,20 @@ def test_value_wins_over_the_deadline(caller: CallerRuntime) -> None:
 def test_one_load_for_many_threads(caller: CallerRuntime) -> None:
     flights = SingleFlight(caller)
     loads: list[int] = []
-    everybody = threading.Barrier(THREADS)
+    askers: list[int] = []
 
     async def load() -> str:
         loads.append(1)
+        while len(askers) < THREADS:
+            await caller.sleep(0.01)
         await caller.sleep(0.05)
         return "region"
 
-    def work(number: int) -> str:
-        everybody.wait(30)
-        return caller.run(flights.run("key", load, caller.now() + 30))
+    async def ask(number: int) -> str:
+        askers.append(number)
+        return await flights.run("key", load, caller.now() + 100)
 
-    assert in_threads(THREADS, work) == ["region"] * THREADS
+    assert in_threads(THREADS, lambda number: caller.run(ask(number))) == ["region"] * THREADS
     # Threads that start late may load again.
     assert len(loads) <= 3
     assert not flights._flights

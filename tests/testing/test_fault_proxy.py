@@ -13,6 +13,9 @@ import pytest
 from pytikv.testing.proxy import Direction, FaultProxy
 from tests.support.frozen_clocks import PAST, with_freezegun
 from tests.support.waiting import until
+from tests.support.windows import posix_only
+
+sees_resets = posix_only("Wine reports a reset as the orderly end of a connection")
 
 
 class Echo(socketserver.BaseRequestHandler):
@@ -79,6 +82,7 @@ def test_half_close_passes(proxy: FaultProxy) -> None:
         assert connection.recv(1) == b""
 
 
+@sees_resets
 def test_cut_resets(proxy: FaultProxy) -> None:
     with connect(proxy) as connection:
         assert echo(connection) == b"hello"
@@ -134,6 +138,7 @@ def test_delay(proxy: FaultProxy) -> None:
         assert time.monotonic() - started >= 0.1
 
 
+@sees_resets
 def test_refuse(proxy: FaultProxy) -> None:
     proxy.refuse()
     with pytest.raises(ConnectionResetError), connect(proxy) as connection:
@@ -143,6 +148,7 @@ def test_refuse(proxy: FaultProxy) -> None:
         assert echo(connection) == b"hello"
 
 
+@sees_resets
 def test_reset_after_some_bytes(proxy: FaultProxy) -> None:
     proxy.reset_after(7, "up")
     with connect(proxy) as connection:
@@ -153,6 +159,7 @@ def test_reset_after_some_bytes(proxy: FaultProxy) -> None:
     assert proxy.bytes_passed["up"] == 7
 
 
+@sees_resets
 def test_server_away_resets(echo_port: int) -> None:
     with socket.create_server(("127.0.0.1", 0)) as unused:
         port = unused.getsockname()[1]

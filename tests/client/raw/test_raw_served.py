@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import gc
 import itertools
-import os
 import random
 import re
 import subprocess
@@ -26,6 +25,7 @@ from pytikv.server.pd import region_service
 from pytikv.testing.proxy import FaultProxy
 from pytikv.wire.server_calls import ServerStream
 from tests.support.paths import ROOT
+from tests.support.windows import posix_only
 
 MODES = ["1", "1ttl", "2"]
 
@@ -73,12 +73,12 @@ def test_splits_while_reading_and_writing(serving, mode: str) -> None:
 
 def modules_of(work: Callable[[], object]) -> set[str]:
     """Return the modules of pytikv whose functions `work` calls in this thread."""
-    top = f"{Path(pytikv.__file__).parent}{os.sep}"
+    top = f"{Path(pytikv.__file__).parent}/"
     found: set[str] = set()
 
     def note(frame: FrameType, event: str, _: object) -> None:
         if event == "call" and frame.f_code.co_filename.startswith(top):
-            found.add(frame.f_code.co_filename.removeprefix(top).replace(os.sep, "/"))
+            found.add(frame.f_code.co_filename.removeprefix(top))
 
     sys.setprofile(note)
     try:
@@ -88,6 +88,7 @@ def modules_of(work: Callable[[], object]) -> set[str]:
     return found
 
 
+@posix_only("the page describes the blocking sockets of Linux")
 def test_a_get_passes_through_the_modules_that_the_docs_name(serving) -> None:
     page = (ROOT / "docs" / "design" / "request-path.md").read_text("utf-8")
     table = page.partition("\n## A get, step by step\n")[2].partition("\n\nThe context of the request")[0]
