@@ -8,6 +8,7 @@ import pytest
 import pytikv
 from pytikv.client.pages import Paging
 from pytikv.model import Desc, Index, Table
+from pytikv.server.pd.state.oracle import TimestampOracle
 from tests.model.select.costs import peak_bytes_of
 from tests.support.round_trips import simulate, trips_of
 
@@ -128,7 +129,11 @@ def calls_of(function):
 
 
 @pytest.fixture
-def embedded():
+def embedded(monkeypatch):
+    """A store in which the passing of time causes no work."""
+    # A commit would start again with the protocol whenever the oracle's saved bound is reached.
+    monkeypatch.setattr(TimestampOracle, "try_take_one", TimestampOracle.get)
+    monkeypatch.setattr("pytikv.model.schema.catalog.leases.LEASE_S", 3600.0)
     with pytikv.TransactionClient.connect("embedded://:memory:") as db:
         yield db
 
