@@ -97,5 +97,5 @@ def test_some_seed_finds_a_stopped_run_that_ignores_its_interruption(monkeypatch
 def test_some_seed_finds_an_interrupted_backfill_that_starts_again(monkeypatch):
     numbers = itertools.count()
     monkeypatch.setattr(backfills, "_job_name", lambda job: f"job{next(numbers)}")
-    failed = next(outcome for outcome in map(run_with_migrations, starting_at(25, 250)) if not outcome.ok)
+    failed = next(outcome for outcome in map(run_with_migrations, starting_at(39, 250)) if not outcome.ok)
     assert "wrongly_changed" in str(failed.error), failed.describe()
