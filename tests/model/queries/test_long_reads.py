@@ -7,6 +7,7 @@ import pytest
 from pytikv.client.txn.gc import visibility
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.txn.reads import scan
+from pytikv.embedded.txn import OwnVisibility
 from pytikv.errors import SnapshotTooOld
 from pytikv.model import Count, Table
 from pytikv.model.bulk import load
@@ -55,7 +56,8 @@ def collect_during_each_page(db, monkeypatch):
 
     monkeypatch.setattr(scan.SnapshotReader, "ensure_visible", ensure_visible)
     # A page whose timestamp is known to be safe is not checked again.
-    monkeypatch.setattr(Visibility, "allows", lambda *_: False)
+    for kind in (Visibility, OwnVisibility):
+        monkeypatch.setattr(kind, "allows", lambda *_: False)
 
 
 @pytest.mark.long(after=1, on_tikv=True)
