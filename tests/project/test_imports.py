@@ -9,10 +9,13 @@ import inspect
 import subprocess
 import symtable
 import sys
+import typing
+from collections.abc import Iterable
 
 import pytest
 import typer
 
+from pytikv.model import Migrations, Table
 from pytikv.tools.cli.commands import COMMANDS, make_app
 from tests.support.paths import ROOT
 
@@ -173,6 +176,10 @@ def test_the_modules_of_tables_can_be_imported_in_any_order():
         imports[name] = {(line.module, f"{line.module}.{one.name}") for line in lines for one in line.names}
     graph = {name: {part if part in imports else whole for whole, part in imports[name]} for name in imports}
     graphlib.TopologicalSorter(graph).prepare()
+
+
+def test_a_late_name_in_an_annotation_can_be_resolved():
+    assert typing.get_type_hints(Migrations.make)["tables"] == Iterable[Table[typing.Any]]
 
 
 def test_each_module_has_the_commands_that_are_listed_for_it():

@@ -10,6 +10,8 @@ from concurrent.futures import Executor
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypedDict, Unpack, overload
 
+# `model.Table` is imported at its first use. `status` does not need it, but `get_type_hints` must find it.
+from pytikv import model
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, core_of
@@ -28,7 +30,6 @@ from pytikv.model.storage.walk import Pace, Progress
 
 if TYPE_CHECKING:
     from pytikv.model.migrations.runner.loop import Options
-    from pytikv.model.table import Table
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -68,7 +69,7 @@ class Migrations:
 
     def make(
         self,
-        tables: Iterable[Table[Any]],
+        tables: Iterable[model.Table[Any]],
         name: str,
         *,
         renames: Mapping[str, str] | None = None,
