@@ -10,6 +10,7 @@ import pytest
 from pytikv.client.regions.features import Feature
 from pytikv.testing.wiping import wipe
 from tests.support.places import leave_locks
+from tests.support.windows import posix_only
 
 __all__ = ["leave_locks"]
 
@@ -60,6 +61,7 @@ def test_the_guard_comes_last(tikv_db, pytikv_leak_guard):
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.process
 @pytest.mark.timeout(400)
+@posix_only("it pauses a server")
 def test_the_next_test_gets_a_running_server(tmp_path, real_binaries):
     (tmp_path / "test_project.py").write_text(PROJECT)
     command = [sys.executable, "-m", "pytest", "-xq", "-p", "no:cacheprovider", "-W", "error"]

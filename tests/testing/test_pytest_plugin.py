@@ -10,6 +10,7 @@ import pytest
 
 import pytikv
 from pytikv.testing.server import ServerProcess
+from tests.support.windows import posix_only
 
 PROJECT = """
 import asyncio
@@ -114,7 +115,10 @@ def test_cluster(tikv_cluster):
 
 @pytest.mark.long
 @pytest.mark.process
-@pytest.mark.parametrize(("version", "said"), [("1ttl", "3 passed"), ("3", "must be 1, 1ttl or 2, not '3'")])
+@pytest.mark.parametrize(
+    ("version", "said"),
+    [pytest.param("1ttl", "3 passed", marks=posix_only("it starts a cluster")), ("3", "must be 1, 1ttl or 2, not '3'")],
+)
 def test_fixtures_take_the_api_version_from_the_ini_file(tmp_path, monkeypatch, version, said):
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     (tmp_path / "pytest.ini").write_text(f"[pytest]\npytikv_api_version = {version}\n")

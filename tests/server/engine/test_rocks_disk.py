@@ -19,7 +19,7 @@ from pytikv.server.engine.memory import MemoryEngine
 from pytikv.server.engine.meta import EngineMeta, check_format, stored_api_version
 from pytikv.server.engine.rocks import RocksEngine
 from tests.server.engine.compacting import compact_files
-from tests.support.windows import IS_WINDOWS, has_modes
+from tests.support.windows import IS_WINDOWS, has_modes, posix_only
 
 
 def fill(path: Path, *, compact: bool = False) -> None:
@@ -103,6 +103,7 @@ def test_open_in_another_process_names_the_owner(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
+@posix_only("Windows cannot fork")
 def test_a_forked_child_can_neither_use_nor_open_the_engine(tmp_path: Path) -> None:
     child = run_child(
         """
