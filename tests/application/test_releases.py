@@ -26,7 +26,7 @@ def run_with_migrations(seed):
 
 
 def test_releases_agree_with_the_truth_despite_faults_of_the_network():
-    outcome = run_app(seed_with(APPLICATION, releases=True, faults=True))
+    outcome = run_app(seed_with(APPLICATION, 7, releases=True, faults=True))
     assert outcome.ok, outcome.describe()
 
 
