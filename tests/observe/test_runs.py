@@ -93,6 +93,7 @@ def test_a_run_is_one_span_with_a_child_for_each_attempt(provider, exporter, run
 
 
 @TWINS
+@pytest.mark.usefixtures("short_retry_locks")
 def test_only_the_span_of_a_run_that_gives_up_has_the_error(exporter, run):
     with pytest.raises(pytikv.WriteConflict):
         run(conflicts=3)
@@ -194,6 +195,7 @@ def test_a_dropped_run_leaves_no_spans(db):
 
 
 @TWINS
+@pytest.mark.usefixtures("short_retry_locks")
 def test_the_histogram_counts_whole_runs_and_no_other_metric_does(registry, run):
     for conflicts in (0, 2, 3):
         with contextlib.suppress(pytikv.WriteConflict):

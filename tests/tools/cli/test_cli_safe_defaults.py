@@ -83,7 +83,7 @@ def test_a_default_limit_applies_only_on_a_terminal(run, url, monkeypatch, words
 def test_a_transaction_that_only_reads_prints_each_pair_as_it_arrives(run, url, monkeypatch):
     def first_pair_only(*_, **__):
         yield b"k", b"v"
-        raise pytikv.DeadlineExceeded("the next page is late")
+        raise pytikv.StorageError("the next page is damaged")
 
     monkeypatch.setattr(pytikv.Transaction, "scan_prefix", first_pair_only)
     done = run("txn", "scan", "k")

@@ -134,7 +134,8 @@ def test_a_message_is_narrower_if_any_class_of_an_earlier_version_allows_more(tu
     assert "'part.size' allows fewer values" in next(narrower_message_fields(schema_of(narrow), classes))
 
 
-def test_an_index_that_an_earlier_version_has_added_stops_writes_until_it_is_dropped(new_place):
+def test_an_index_that_an_earlier_version_has_added_stops_writes_until_it_is_dropped(new_place, monkeypatch):
+    monkeypatch.setattr("pytikv.model.schema.catalog.leases.LEASE_S", 0.05)
     cls, place = message("int64 id = 1; string city = 2"), new_place("served v2")
     table = Table("t", cls, key="id")
     with place.connect() as db:
