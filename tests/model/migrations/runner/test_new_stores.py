@@ -9,7 +9,7 @@ from pytikv.model import ReferenceViolation, SchemaError, UniqueViolation
 from pytikv.model.migrations.runner import loop
 from pytikv.model.schema.catalog import leases
 from pytikv.testing.server import ServerProcess
-from tests.model.migrations.runner.shop import ORDER, USER, Order, User, orders, users
+from tests.model.migrations.runner.shop import ORDER, USER, Order, User, orders, pairs, users
 from tests.support.table_parts import key_ranges_of
 
 SEED = "from tests.model.migrations.runner.shop import fill\ndef seed(db): fill(db, %d)"
@@ -153,3 +153,28 @@ def test_a_file_runs_once_while_its_prefix_stays(folder, db, monkeypatch, capsys
     monkeypatch.setenv("TENANT", "north/")
     folder.write(1, USER % ", prefix=PREFIX", code=TENANT).write(2, code="print('loaded')").deploy(db)
     assert capsys.readouterr().out == "loaded\n"
+
+
+CHILD = ORDER % ', refs=[Reference("user", "user")]'
+
+
+@pytest.mark.parametrize("is_new", [True, False])
+@pytest.mark.parametrize("after", ["", 'Run(nothing, "order")'])
+def test_a_table_is_not_opened_without_its_parent(folder, db, is_new, after):
+    folder.write(1, 'CreateTable("note", [Field("id", int)], key="id")')
+    if not is_new:
+        folder.deploy(db)
+    before = pairs(db)
+    with pytest.raises(SchemaError, match=r"the database has no table 'user'.*--tables.*store-schema"):
+        folder.write(2, CHILD).write(3, after, code="def nothing(db): pass").apply(db)
+    assert pairs(db) == before
+
+    folder.write(4, USER % "").apply(db)
+    with pytest.raises(ReferenceViolation):
+        orders().put(db, Order(1, 99))
+
+
+def test_a_parent_is_not_needed_if_a_later_step_drops_the_reference(folder, db):
+    folder.write(1, CHILD, 'Run(nothing, "order")', "def nothing(db): pass")
+    folder.write(2, "", 'DropReference("order", "user")').apply(db)
+    assert orders().put(db, Order(1, 99)) == Order(1, 99)

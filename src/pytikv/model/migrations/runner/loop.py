@@ -27,6 +27,7 @@ from pytikv.model.migrations.runner.dependence import ending_cascades
 from pytikv.model.migrations.runner.destructive_steps import refuse_repeated_drops
 from pytikv.model.migrations.runner.downtime import due_narrowings, refuse_without_stop, stopped_by_finish
 from pytikv.model.migrations.runner.lock import FolderLock
+from pytikv.model.migrations.runner.parents import refuse_missing_parents
 from pytikv.model.migrations.runner.planning import Command, Validation, is_cancelled, rest_of, tasks_for, validate
 from pytikv.model.migrations.runner.samples import refuse_changing_validators, warn_of_classes
 from pytikv.model.migrations.runner.stale_rows import checksums_for, record_rows, refuse_stale_conversions
@@ -155,6 +156,7 @@ class Runner:
             refuse_past_expiry(self._folder, state, (await self._db.current_timestamp()).datetime)
             await refuse_without_stop(self._db, self._folder, state, options.pace)
             await refuse_changing_validators(self._db, self._folder, state, tasks)
+        await refuse_missing_parents(self._db, self._folder, state, tasks)
         for text in warnings_for(self._folder, state, tasks, options.command):
             logger.warning("%s", text)
         if options.command == "finish":

@@ -23,6 +23,7 @@ from pytikv.model.migrations.runner.backfills import BackfillJob
 from pytikv.model.migrations.runner.catalog_rows import link_of, parent_of
 from pytikv.model.migrations.runner.checksums import Checksums
 from pytikv.model.migrations.runner.effects import schema_before, step_for
+from pytikv.model.migrations.runner.parents import refuse_unfit_parent
 from pytikv.model.migrations.runner.scans import Purge, RowTest, Scan, scan_label
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Kind, Task
@@ -184,11 +185,7 @@ class Work:
 
     async def _link_of(self, ref: Reference) -> Link:
         parent = await self._catalog_row(parent_of(self._schema, ref))
-        if len(parent.rows.get("fields", ())) != len(ref.fields):
-            raise self._schema.error(
-                f"the database has no table {ref.parent!r} whose key fits {', '.join(ref.fields)}: first apply the "
-                "migrations that create it, or write a row to it if it has none"
-            )
+        refuse_unfit_parent(self._schema, ref, parent)
         return link_of(self._schema, ref, parent)
 
     async def _keep_only(self, schema: StoredSchema) -> Progress:
