@@ -18,7 +18,7 @@ from pytikv.tools.cli.table.files import export, load
 from pytikv.tools.cli.table.listing import ls, show
 from pytikv.tools.cli.table.modules import NameArgument, ReadFlags
 from pytikv.tools.cli.table.typed_module import types
-from pytikv.tools.cli.table.upkeep import build_index, check, drop_index, split, sweep
+from pytikv.tools.cli.table.upkeep import build_index, check, drop_index, split, store_schema, sweep
 
 if TYPE_CHECKING:
     from pytikv.model import Explanation, Table
@@ -163,7 +163,7 @@ def _show_rows(
 
 
 _FOR_ROWS = [get, put, update, delete, query]
-_FOR_TABLES = [truncate, drop, check, build_index, drop_index, split, sweep, load, export]
+_FOR_TABLES = [truncate, drop, check, store_schema, build_index, drop_index, split, sweep, load, export]
 _EXAMPLES = ["pytikv table ls", "pytikv table query user email^=ann", "pytikv table check --tables shop.tables"]
 
 

@@ -1,4 +1,4 @@
-"""`table check`, `build-index`, `drop-index` and `sweep`: maintenance of tables in use."""
+"""`table check`, `store-schema`, `build-index`, `drop-index` and `sweep`: maintenance of tables in use."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ import typer
 
 from pytikv.files.escape import escape
 from pytikv.tools.cli import output
-from pytikv.tools.cli.failures import USAGE, Failure
+from pytikv.tools.cli.failures import USAGE, Failure, for_commands
 from pytikv.tools.cli.options import command
 from pytikv.tools.cli.table.modules import (
     NameArgument,
@@ -28,6 +28,7 @@ from pytikv.tools.cli.table.modules import (
 from pytikv.tools.cli.workers import WorkerFlags
 
 if TYPE_CHECKING:
+    from pytikv import AsyncTransactionClient
     from pytikv.model import CheckReport, Problem, Progress, Table
 
 _PROBLEMS_SHOWN = 10
@@ -147,6 +148,43 @@ def _check_progress(name: str, after: str) -> Iterator[Callable[[Progress], None
 def _described(problem: Problem) -> dict[str, str]:
     described = {"kind": problem.kind, "index": problem.index, "key": escape(problem.key)}
     return described | {"reason": problem.reason} if problem.reason else described
+
+
+@command("pytikv table store-schema --tables shop.tables")
+def store_schema(
+    name: Annotated[str | None, typer.Argument(metavar="[TABLE]", help="Name of the table. Default: all.")] = None,
+    flags: TableFlags = TableFlags(),
+) -> None:
+    """Store the schemas of tables without migrations now, as their first write would.
+
+    Run it with the complete declarations, so that a script that declares less cannot store its own. No row is scanned
+    or changed. If a table needs a migration, the others are still stored, and the exit code is 1.
+    """
+    from pytikv.model import SchemaError
+    from pytikv.model.storage.dispatch import in_client
+
+    chosen = find_tables(flags.tables) if name is None else {name: find_table(flags.tables, name)}
+    refused = []
+    with flags.connect() as db:
+        for label, table in chosen.items():
+            try:
+                is_stored = in_client(db, _store_schema, table)
+            except SchemaError as error:
+                output.note(for_commands(str(error)))
+                refused.append(label)
+            else:
+                text = f"{label}: schema {'stored' if is_stored else 'unchanged'}"
+                output.result({"table": label, "stored": is_stored}, text, as_json=flags.as_json)
+    if refused:
+        raise Failure(f"no schema was stored for {_named(refused)}")
+
+
+async def _store_schema(db: AsyncTransactionClient, table: Table[Any]) -> bool:
+    """Store the table's schema, or what its class adds. Return False if there was nothing to store."""
+    snapshot, bindings = await db.snapshot(), table.rows.bindings
+    is_due = (await bindings.on(snapshot)).awaits_schema
+    await bindings.for_writing(snapshot)
+    return bool(is_due)
 
 
 @command("pytikv table build-index user age")

@@ -1,0 +1,65 @@
+"""`table store-schema` stores the schemas of a module's tables before any other class can."""
+
+import json
+import sys
+from pathlib import Path
+
+import pytest
+
+import pytikv
+from pytikv.model import RowError
+from tests.model.binding.automatic import sample_0_6 as old
+from tests.model.binding.automatic.tables import pairs
+from tests.model.binding.automatic.test_earlier_tables import store
+
+MODULE = """
+from pytikv.model.migrations import c
+from tests.model.binding.automatic import sample_0_6 as old
+
+%s
+grouped = old.table(
+    "grouped", name=old.TEXT, photo=(bytes, b""),
+    options={"groups": {"photo": ["photo"]}, "checks": {"named": c.name != "nobody"}},
+)
+"""
+
+
+@pytest.fixture
+def db_0_6(url):
+    with pytikv.TransactionClient.connect(url) as db:
+        store(db, json.loads(Path(old.__file__).with_suffix(".json").read_text()))
+        yield db
+
+
+@pytest.fixture
+def store_schemas(run, tmp_path):
+    def call(more="", *words):
+        path = tmp_path / "complete_tables.py"
+        path.write_text(MODULE % more)
+        try:
+            return run("table", "store-schema", *words, "--tables", str(path))
+        finally:
+            sys.modules.pop("complete_tables", None)
+
+    return call
+
+
+def test_a_script_that_writes_first_obeys_the_checks_of_the_module(db_0_6, store_schemas):
+    script = old.grouped()
+    rows = script.select().all(db_0_6)
+    done = store_schemas()
+    assert (done.code, done.out) == (0, "grouped: schema stored\n")
+    assert script.select().all(db_0_6) == rows
+    with pytest.raises(RowError, match="named"):
+        script.update(db_0_6, rows[0].id, name="nobody")
+
+    before = pairs(db_0_6)
+    assert store_schemas("", "grouped", "--json").json() == {"table": "grouped", "stored": False}
+    assert pairs(db_0_6) == before
+
+
+def test_a_table_that_needs_a_migration_does_not_stop_the_others(db_0_6, store_schemas):
+    done = store_schemas("awaiting = old.upgraded()")
+    assert (done.code, done.out) == (1, "grouped: schema stored\n")
+    assert "upgrade" in done.err
+    assert "no schema was stored for table 'upgraded'" in done.err
