@@ -382,7 +382,7 @@ def test_an_index_covers_fields_in_their_stored_form(db):
     table = Table("covered", cls, key="id", index=[Index("city", covering=["a", "b"])])
     record = cls(id=1, city="Oslo", a="[1]", b={2: b"\xff", 1: b""})
     put_unstored(db, table, record)
-    with pytest.raises(SchemaError, match="reads 'a', whose stored form only a serializer knows"):
+    with pytest.raises(SchemaError, match=r"reads 'a', whose stored form only a serializer knows.*with 0\.6\.1"):
         table.put(db, record)
     assert table.select(city="Oslo").only("a", "b").all(db.snapshot()) == [{"a": record.a, "b": record.b}]
     assert table.check(db).is_sound

@@ -77,7 +77,8 @@ def _refusals(table: DeclaredTable, records: Records[Any], options: Mapping[str,
     for field in sorted(serialized & _fields_of_rules(table)):
         yield (
             f"its key, an index or a check reads {field!r}, whose stored form only a serializer knows: give that "
-            "serializer when_used='json', or store a plain copy in another field"
+            "serializer when_used='json', or store a plain copy in another field. If pytikv 0.6 has written the table, "
+            "first deploy that change with 0.6.1, and run its pytikv table apply"
         )
     for name, index in table.indexes.items():
         if index.where is not None and index.condition is None:
