@@ -13,6 +13,7 @@ from tests.model.binding.automatic.tables import pairs
 from tests.model.binding.automatic.test_earlier_tables import store
 
 MODULE = """
+from pytikv.model import Index
 from pytikv.model.migrations import c
 from tests.model.binding.automatic import sample_0_6 as old
 
@@ -32,34 +33,42 @@ def db_0_6(url):
 
 
 @pytest.fixture
-def store_schemas(run, tmp_path):
-    def call(more="", *words):
+def with_module(run, tmp_path):
+    def call(*words, more=""):
         path = tmp_path / "complete_tables.py"
         path.write_text(MODULE % more)
         try:
-            return run("table", "store-schema", *words, "--tables", str(path))
+            return run(*words, "--tables", str(path))
         finally:
             sys.modules.pop("complete_tables", None)
 
     return call
 
 
-def test_a_script_that_writes_first_obeys_the_checks_of_the_module(db_0_6, store_schemas):
+def test_a_script_that_writes_first_obeys_the_checks_of_the_module(db_0_6, with_module):
     script = old.grouped()
     rows = script.select().all(db_0_6)
-    done = store_schemas()
+    done = with_module("table", "store-schema")
     assert (done.code, done.out) == (0, "grouped: schema stored\n")
     assert script.select().all(db_0_6) == rows
     with pytest.raises(RowError, match="named"):
         script.update(db_0_6, rows[0].id, name="nobody")
 
     before = pairs(db_0_6)
-    assert store_schemas("", "grouped", "--json").json() == {"table": "grouped", "stored": False}
+    assert with_module("table", "store-schema", "grouped", "--json").json() == {"table": "grouped", "stored": False}
     assert pairs(db_0_6) == before
 
 
-def test_a_table_that_needs_a_migration_does_not_stop_the_others(db_0_6, store_schemas):
-    done = store_schemas("awaiting = old.upgraded()")
+def test_a_table_that_needs_a_migration_does_not_stop_the_others(db_0_6, with_module):
+    done = with_module("table", "store-schema", more="awaiting = old.upgraded()")
     assert (done.code, done.out) == (1, "grouped: schema stored\n")
     assert "upgrade" in done.err
     assert "no schema was stored for table 'upgraded'" in done.err
+
+
+def test_doctor_advises_no_build_for_a_table_that_needs_a_migration(db_0_6, with_module):
+    coded = 'coded = old.coded(Index(c.email.lower(), name="lower"))'
+    assert "was computed by code" in with_module("table", "build-index", "coded", "lower", more=coded).err
+    found = " ".join(with_module("doctor", more=coded).out.split())
+    assert "was computed by code" in found
+    assert "build-index coded" not in found

@@ -125,8 +125,11 @@ def _table_findings(table: ev.TableState, module: str) -> Iterator[Finding]:
     yield from _migration_findings(table)
     if table.mismatch:
         yield Finding(WARNING, f"table {label!r} cannot be used", (table.mismatch,), advice, Kind.TABLE_MISMATCH, label)
+    # A class that cannot write its table cannot build an index either, and the mismatch has the advice.
+    can_build = table.is_owned or not (table.is_declared and table.mismatch)
     for index in table.indexes:
-        yield _index_finding(table, index, module)
+        if can_build or index.state in ("undeclared", "leaving"):
+            yield _index_finding(table, index, module)
     for name, _, reason in table.references:
         title = f"the reference {name!r} of table {label!r} is not ready"
         yield Finding(WARNING, title, (reason,), f"run {apply}", Kind.REFERENCE_NOT_READY, f"{label}.{name}")
