@@ -10,7 +10,6 @@ import pytikv
 from pytikv.model import RowError
 from tests.model.binding.automatic import sample_0_6 as old
 from tests.model.binding.automatic.tables import pairs
-from tests.model.binding.automatic.test_earlier_tables import store
 
 MODULE = """
 from pytikv.model import Index
@@ -28,7 +27,8 @@ grouped = old.table(
 @pytest.fixture
 def db_0_6(url):
     with pytikv.TransactionClient.connect(url) as db:
-        store(db, json.loads(Path(old.__file__).with_suffix(".json").read_text()))
+        sample = json.loads(Path(old.__file__).with_suffix(".json").read_text())
+        db.run(lambda txn: txn.batch_put({bytes.fromhex(key): bytes.fromhex(value) for key, value in sample.items()}))
         yield db
 
 
