@@ -9,24 +9,29 @@ import json
 import pytikv
 from tests.model.binding.automatic.tables import pairs, table
 
+TEXT = (str, "")
 RENAMED = {"renamed": {"mail": "email"}}
+NOT_REWRITTEN = ["refused", "sampled", "raised-with-removal"]
+"""`apply` has refused the removal, or has accepted it because its sample had no old row."""
 
 
 def without_rename(name):
-    return table(name, email=str, options={"version": int(name == "rewritten")})
+    return table(name, email=TEXT, options={"version": int(name in ("rewritten", "raised-with-removal"))})
 
 
 def write(db):
     from pytikv.model import SchemaError, apply
 
-    for name in ("rewritten", "not-rewritten"):
-        releases = [table(name, mail=str), table(name, email=str, options=RENAMED)]
+    for name in ("rewritten", *NOT_REWRITTEN):
+        first, renamed = table(name, mail=TEXT), table(name, email=TEXT, options=RENAMED)
+        first.put(db, first.cls(25, "old"))
+        apply(db, [first])
+        renamed.put_many(db, [renamed.cls(key, "new") for key in range(20, 31) if key != 25])
+        apply(db, [renamed])
         if name == "rewritten":
-            releases.append(table(name, email=str, options={**RENAMED, "version": 1}))
-        for key, one in enumerate([*releases, without_rename(name)]):
-            one.put(db, one.cls(key, f"n{key}"))
-            with contextlib.suppress(SchemaError):
-                apply(db, [one])
+            apply(db, [table(name, email=TEXT, options={**RENAMED, "version": 1})])
+        with contextlib.suppress(SchemaError):
+            apply(db, [without_rename(name)], sample=100 if name == "refused" else 2)
 
 
 if __name__ == "__main__":

@@ -203,13 +203,14 @@ def test_a_rename_that_is_not_declared_reads_no_blanks(db_0_6):
         table("half", title=TEXT).get(db_0_6, 1)
 
 
-def test_a_rename_may_be_left_out_only_if_apply_has_removed_it(db):
+def test_a_rename_may_be_left_out_only_if_all_rows_were_rewritten(db):
     store(db, json.loads(Path(renames_0_6.__file__).with_suffix(".json").read_text()))
     rewritten = renames_0_6.without_rename("rewritten")
-    assert [row.email for row in read(db, rewritten)] == ["n0", "n1", "n2", "n3"]
+    assert [row.email for row in read(db, rewritten)] == ["new"] * 5 + ["old"] + ["new"] * 5
     assert_opens(db, rewritten)
-    with pytest.raises(SchemaError, match=r"declare renamed={'mail': 'email'}"):
-        renames_0_6.without_rename("not-rewritten").get(db, 0)
+    for name in renames_0_6.NOT_REWRITTEN:
+        with pytest.raises(SchemaError, match=r"declare renamed={'mail': 'email'}"):
+            renames_0_6.without_rename(name).get(db, 25)
 
 
 def test_a_validator_that_changes_an_indexed_value_is_noticed_before_the_first_write(db_0_6):

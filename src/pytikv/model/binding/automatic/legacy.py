@@ -124,9 +124,8 @@ def type_conflicts(schema: StoredSchema, past: LegacyMetadata, described: Descri
 
 def _of_names(own: StoredSchema, past: LegacyMetadata, described: Description) -> Iterator[str]:
     names = {name for field in own.fields.values() for name in field.stored_names}
-    finished = _finished_renames(past, described)
     for old, new in (past.row.renamed | described.renames).items():
-        if (old, new) in finished:
+        if _is_rename_finished(past, described, old, new):
             continue
         if new in names and old not in names and _may_lack(past.row, described, (TOP, new)):
             yield f"old rows may store the field {new!r} as {old!r}: declare renamed={{{old!r}: {new!r}}}"
@@ -138,19 +137,17 @@ def _of_names(own: StoredSchema, past: LegacyMetadata, described: Description) -
         )
 
 
-def _finished_renames(past: LegacyMetadata, described: Description) -> set[tuple[str, str]]:
-    """Return the old and new name of each rename that `table apply` has removed from the description.
+def _is_rename_finished(past: LegacyMetadata, described: Description, old: str, new: str) -> bool:
+    """Return True if all rows were rewritten to a version whose class had the rename, which was then removed.
 
-    It did so only if every row had the new name. The catalog row lists the rename nevertheless.
+    The removal alone proves nothing, because `table apply` accepted it after reading a sample of the rows.
     """
-    applied = [cls for cls in past.noted_classes if cls.digest in described.earlier]
-    stored_names = {field.stored_name for field in described.fields.values()}
-    return {
-        (old, new)
-        for cls in applied
-        for old, new in cls.renames.items()
-        if new in stored_names and old not in stored_names and old not in described.renames
-    }
+    if old in described.renames:
+        return False
+    before = [cls.version for cls in past.noted_classes if any(one.stored_name == old for one in cls.fields.values())]
+    applied = [cls for cls in past.noted_classes if cls.digest in described.earlier and cls.renames.get(old) == new]
+    complete = past.row.oldest_version(MAX_TIMESTAMP)
+    return bool(before) and any(max(before) < cls.version <= complete for cls in applied)
 
 
 def _changed_defaults(own: StoredSchema, past: LegacyMetadata) -> Iterator[str]:
