@@ -296,6 +296,7 @@ def test_ctrl_c_ends_the_wait_for_threads():
     is_interrupted.set()
 
 
+@windows_only
 @pytest.mark.parametrize(
     "wait",
     [

@@ -7,13 +7,16 @@ command. Typer still gets all other values, including those that it must refuse.
 from __future__ import annotations
 
 import functools
+import inspect
 import types
 from typing import Annotated, Any, Literal, Union, get_args, get_origin
 
 
 def pass_plain_values(command: Any, ctx: Any) -> None:
     """Set up the parameters of a command and of all its subcommands."""
-    hints = getattr(command.callback, "__annotations__", {})
+    # From Python 3.14 on, typer's wrapper has the function's signature, but not its `__annotations__`.
+    declared = inspect.signature(command.callback).parameters.values() if command.callback else ()
+    hints = {one.name: one.annotation for one in declared}
     for parameter in command.get_params(ctx):
         hint = hints.get(parameter.name)
         kind, info = get_args(hint) if get_origin(hint) is Annotated else (None, None)
