@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import dataclasses
 import datetime
+import math
 import re
 import subprocess
 import sys
@@ -260,3 +261,24 @@ def test_an_import_under_a_mock_of_the_clock_does_not_keep_the_mock():
         "assert abs(system_time() - time.time()) < 3600"
     )
     subprocess.run([sys.executable, "-c", program], check=True, cwd=ROOT, timeout=120)
+
+
+def test_a_timer_without_a_limit_does_not_stop_the_others(monkeypatch):
+    is_waiting, wait = threading.Event(), threading.Condition.wait
+
+    def note_and_wait(condition, timeout=None):
+        if threading.current_thread().name == "pytikv-timers":
+            is_waiting.set()
+        return wait(condition, timeout)
+
+    async def main():
+        loop, alarms, fired = asyncio.get_running_loop(), aio_timers.Alarms(), asyncio.Event()
+        endless = aio_timers.AioTimer(loop, alarms, math.inf, lambda: None)
+        is_waiting.wait()
+        aio_timers.AioTimer(loop, alarms, 0.001, fired.set)
+        await fired.wait()
+        endless.cancel()
+
+    monkeypatch.setattr(aio_timers, "is_frozen", lambda: True)
+    monkeypatch.setattr(threading.Condition, "wait", note_and_wait)
+    asyncio.run(main())

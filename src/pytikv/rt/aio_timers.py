@@ -91,7 +91,7 @@ class Alarms:
                 first = min(self._timers, key=lambda timer: timer.when)
                 left_s = first.when - monotonic()
                 if left_s > 0:
-                    self._changed.wait(left_s)
+                    self._changed.wait(min(left_s, threading.TIMEOUT_MAX))
                     continue
                 self._timers.remove(first)
                 # Nothing waits in a loop that was closed.

@@ -72,3 +72,8 @@ def test_doctor_advises_no_build_for_a_table_that_needs_a_migration(db_0_6, with
     found = " ".join(with_module("doctor", more=coded).out.split())
     assert "was computed by code" in found
     assert "build-index coded" not in found
+
+
+def test_a_new_embedded_store_is_created(with_module, tmp_path):
+    done = with_module("table", "store-schema", "--url", f"embedded://{tmp_path / 'new'}")
+    assert (done.code, done.out) == (0, "grouped: schema stored\n")

@@ -20,8 +20,9 @@ def refuse_unfit_parent(schema: StoredSchema, ref: Reference, parent: CatalogRow
     if len(parent.rows.get("fields", ())) != len(ref.fields):
         raise schema.error(
             f"the database has no table {ref.parent!r} whose key fits {', '.join(ref.fields)}. If another folder "
-            "creates it, apply that folder first. Otherwise add it to this folder with pytikv schema make NAME "
-            "--tables MODULE, or create it without migrations with pytikv table store-schema"
+            "creates it, apply that folder first; if that folder needs tables of this one, create them before with "
+            "--to. Otherwise add it to this folder with pytikv schema make NAME --tables MODULE, or create it without "
+            "migrations with pytikv table store-schema"
         )
 
 

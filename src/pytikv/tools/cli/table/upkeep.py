@@ -16,6 +16,7 @@ from pytikv.files.escape import escape
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure, for_commands
 from pytikv.tools.cli.options import command
+from pytikv.tools.cli.session import transaction_client
 from pytikv.tools.cli.table.modules import (
     NameArgument,
     ReadFlags,
@@ -165,7 +166,7 @@ def store_schema(
 
     chosen = find_tables(flags.tables) if name is None else {name: find_table(flags.tables, name)}
     refused = []
-    with flags.connect() as db:
+    with transaction_client(flags.url) as db:
         for label, table in chosen.items():
             try:
                 is_stored = in_client(db, _store_schema, table)
