@@ -49,3 +49,13 @@ def test_only_a_named_subcommand_is_declared(word, is_alone):
     declared = list(typer.main.get_group(make_app("table", word)).commands["table"].commands)
     assert "get" in declared
     assert (len(declared) == 1) is is_alone
+
+
+@pytest.mark.long
+def test_a_second_wrapper_of_standard_output_is_flushed(tmp_path):
+    wrapper = 'import io\nout = io.TextIOWrapper(sys.stdout.buffer, encoding="utf-8")\nout.write("imported")\n'
+    method = "    id: int\n\n    def keeps_the_module(self): ...\n"
+    (tmp_path / "tables.py").write_text(TABLES.replace("    id: int\n", method) + wrapper)
+    command = [sys.executable, "-m", "pytikv", "table", "check", "--tables", "tables", "--url", "embedded://:memory:"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=300, check=False)
+    assert "imported" in done.stdout, done.stderr

@@ -13,7 +13,7 @@ import typer
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
-from pytikv.tools.cli.short_runs import expect_finalizers
+from pytikv.tools.cli.short_runs import collect_at_exit
 
 _KEYS: Final = ("folder", "tables")
 
@@ -77,7 +77,7 @@ def folder_of(given: str | None) -> Path:
     if found is None or not found.value:
         advice = 'add --folder, or set folder = "shop/migrations" under [tool.pytikv] in pyproject.toml'
         raise Failure("no folder of migrations was specified", advice=advice, code=USAGE)
-    expect_finalizers()
+    collect_at_exit()
     _import_from(found.root)
     return found.root / found.value
 

@@ -10,7 +10,6 @@ import contextlib
 import gc
 import io
 import socket
-import threading
 import types
 from collections.abc import Sequence
 from typing import Final
@@ -31,8 +30,6 @@ _LIKE_APPLICATIONS: Final = ("bench", "demo", "shell")
 _WITHOUT_DATA: Final = (socket.socket, types.CoroutineType)
 """The finalizers of these classes have no data to save."""
 
-_has_user_code: Final = threading.Event()
-
 
 def tune_collector(words: Sequence[str]) -> None:
     """Set up the collector for the command that `words` begin with. This affects the whole process."""
@@ -43,9 +40,9 @@ def tune_collector(words: Sequence[str]) -> None:
     atexit.register(_skip_last_collection)
 
 
-def expect_finalizers() -> None:
-    """Call this before importing the user's code, which may leave files open that must be flushed at the exit."""
-    _has_user_code.set()
+def collect_at_exit() -> None:
+    """Call this before importing the user's code. The collection at the exit flushes the files that it leaves open."""
+    atexit.unregister(_skip_last_collection)
 
 
 def age_imports() -> None:
@@ -65,8 +62,8 @@ def _is_short_run() -> bool:
 def _skip_last_collection() -> None:
     """Leave all objects to the operating system, unless one needs its finalizer, such as a file that is still open."""
     # A short command itself leaves nothing open, and the search would take a twentieth of its time.
-    objects = [] if _is_short_run() and not _has_user_code.is_set() else gc.get_objects()
-    # These objects include the user's, whose attributes may raise anything. Python then collects as usual.
+    objects = [] if _is_short_run() else gc.get_objects()
+    # The attributes of a library's object may raise anything. Python then collects as usual.
     with contextlib.suppress(Exception):
         classes = {cls for cls in set(map(type, objects)) if hasattr(cls, "__del__")}
         if not any(_needs_finalizer(one) for one in objects if type(one) in classes):

@@ -27,7 +27,7 @@ from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
 from pytikv.tools.cli.project import modules_of, setting, split_spec
 from pytikv.tools.cli.session import transaction_client
-from pytikv.tools.cli.short_runs import expect_finalizers
+from pytikv.tools.cli.short_runs import collect_at_exit
 
 if TYPE_CHECKING:
     from pytikv import TransactionClient
@@ -232,7 +232,7 @@ def _tables(found: Any) -> list[Table[Any]]:
 
 
 def _import(name: str) -> Any:
-    expect_finalizers()
+    collect_at_exit()
     directory = str(Path.cwd())
     if directory not in sys.path:
         sys.path.insert(0, directory)
