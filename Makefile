@@ -22,7 +22,7 @@ PYTHON_TESTS := $(addprefix tests/,test_*.py introspection rt wire embedded call
                   client/connections client/raw/test_raw_served.py client/txn/test_*.py client/txn/backend client/txn/batches \
                   client/txn/retries client/txn/state client/watch/test_lifetime.py \
                   model/migrations/make/test_files.py model/migrations/make/test_types.py model/queries model/expressions model/records/test_hints.py \
-                  model/select/test_impossible_values.py tools/cli/test_plain_values.py)
+                  model/select/test_impossible_values.py)
 # The runtimes of protobuf differ in the values that they accept, in their errors and in their reference cycles.
 PROTOBUF_TESTS := $(addprefix tests/client/,test_every_write.py test_iterables.py test_no_cycles.py test_long_scans.py \
                     pd/test_unreadable_responses.py raw/test_raw_remote.py regions/test_request_forms.py \

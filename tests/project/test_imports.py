@@ -57,7 +57,7 @@ sys.argv = ["pytikv", "put", "k", "v", "--url", "embedded://:memory:"]
 with contextlib.suppress(SystemExit):
     main()
 assert "pytikv.embedded.raw" in sys.modules
-""": f"{NETWORK} pydantic pytikv.model pytikv.tools.cli.table pytikv.files.raw_import",
+""": f"{NETWORK} pytikv.model pytikv.tools.cli.table pytikv.files.raw_import",
     "from pytikv.model import Migrations": f"{NETWORK} {STORE} {AT_CONNECT} {BEYOND_STATUS}",
     DECLARE
     + """
@@ -67,7 +67,7 @@ with pytikv.connect(sys.argv[-1]) as db, contextlib.suppress(SystemExit):
     users.put(db, User(1, 30))
     main()
 assert "pytikv.model.reflection" in sys.modules
-""": f"{NETWORK} pydantic pytikv.files.readers",
+""": f"{NETWORK} pytikv.files.readers",
 }
 
 

@@ -13,7 +13,6 @@ from pytikv._version import __version__
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import CommandGroup, for_commands
 from pytikv.tools.cli.options import command_name, epilog_of, lay_out
-from pytikv.tools.cli.plain_values import pass_plain_values
 
 _PANELS: Final = {
     "Start here": ["demo:demo", "serve:serve", "shell:shell", "cluster:cluster"],
@@ -62,7 +61,6 @@ class _Root(CommandGroup):
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         lay_out(self, ctx)
-        pass_plain_values(self, ctx)
         return super().parse_args(ctx, in_usual_order(self, args))
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
