@@ -27,6 +27,7 @@ import pytest
 
 from pytikv.rt.caller import CallLoop
 from pytikv.rt.guard import Guard
+from pytikv.rt.sockets import SocketTransport
 from pytikv.server.storage.concurrency import InvalidMaxTsUpdate
 from pytikv.server.storage.errors import FatalRequest
 from pytikv.testing.proxy import FaultProxy
@@ -96,6 +97,8 @@ class WireGuard:
         before(InvalidMaxTsUpdate, "__init__", lambda _, ts, limit: self._fatal_requests.append(f"{ts} is too late"))
         before(ServerProcess, "start", lambda server: self._log_read.setdefault(server, 0))
         before(ServerProcess, "close", self._read_log)
+        # A closing runtime closes the sockets that its background tasks still had, without telling their connections.
+        before(SocketTransport, "close", lambda transport: self._untouched.discard(transport.protocol))
         before(ClientConnection, "on_goaway", self._on_goaway)
         before(ClientConnection, "connection_made", self._on_connect)
         before(ClientConnection, "connection_lost", lambda client, error: self._on_loss(client, error or "closed"))
