@@ -109,7 +109,7 @@ def create_prefix() -> None:
 
 
 def bundled_pip() -> Path:
-    """Return the pip that comes with Windows' Python. It also runs on Linux, where uv's environments have none."""
+    """Return the path of the pip wheel in Windows' Python. Linux runs it too, because uv installs no pip."""
     [wheel] = PYTHON.glob("Lib/ensurepip/_bundled/pip-*.whl")
     return wheel / "pip"
 
@@ -162,6 +162,7 @@ def wine_server() -> Iterator[None]:
     has_server()
     with subprocess.Popen(["wineserver", "--foreground", "--persistent=1"], env=wine_environment()) as server:
         # A program that found no server would start one in another session. This one exits if another is running.
+        # The server does not announce that it is ready, so it is polled.
         while server.poll() is None and not has_server():
             time.sleep(0.05)
         # Wine's services would otherwise start with Python, inherit its pipes and keep them open.

@@ -1,4 +1,7 @@
-"""An export whose class is refused leaves nothing to continue. One whose target is refused says that it does."""
+"""An export that fails on its class leaves no progress file.
+
+If it only fails to replace the target file, its error says that the exported rows are kept.
+"""
 
 import dataclasses
 import errno

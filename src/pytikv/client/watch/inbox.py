@@ -48,7 +48,10 @@ class Batch(NamedTuple):
 def changes_of(
     batch: Batch, prefix_bytes: int, *, ordered: bool, skip_source: int | None, hidden: bytes = b""
 ) -> deque[Change]:
-    """Convert a batch for users. Drop the versions that the store sent twice, and those of the prefix `hidden`."""
+    """Convert a batch of versions to `Change` objects.
+
+    Versions that the store sent twice are dropped, and so are those whose wire key begins with `hidden`.
+    """
     changes: deque[Change] = deque()
     add, new = changes.appendleft, tuple.__new__
     commit = start = Timestamp(0)

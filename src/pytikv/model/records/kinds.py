@@ -35,7 +35,7 @@ R = TypeVar("R")
 REJECTIONS: Final = (TypeError, ValueError, LookupError, AttributeError)
 """The errors that a class's own code may raise for a value that it rejects."""
 _KEPT_UPDATES: Final = 64
-"""For so many sets of changed fields, a class remembers the other fields."""
+"""The size of the cache that maps the fields which an update changes to the remaining fields."""
 _Unnamed = tuple[list[str], Callable[[Any], tuple[Any, ...]]]
 
 

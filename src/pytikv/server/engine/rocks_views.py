@@ -21,8 +21,9 @@ from pytikv.server.engine.interface import CF_LOCK
 
 _KEY_NOT_FOUND = "key not found"  # the only way to recognise a missing key in rocksdict's snapshots
 _STEPS: Final = range(3)
-"""A seek costs more than so many steps."""
+"""How often to advance the iterator before seeking, which costs more than these steps together."""
 _SEEKS_AFTER_MISS: Final = 16
+"""If the steps did not reach a key, this many further keys are sought without steps."""
 
 
 class View:

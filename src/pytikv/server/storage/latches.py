@@ -209,7 +209,7 @@ class FollowUps:
         self._pending: dict[int, deque[Callable[[], object]]] = {}
 
     def are_running(self) -> bool:
-        """Return True if this thread is inside a follow-up."""
+        """Return True if this thread is running one of the callbacks that commands have queued here."""
         return threading.get_ident() in self._pending
 
     def run(self, actions: Iterable[Callable[[], object]]) -> None:
