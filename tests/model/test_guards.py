@@ -429,6 +429,23 @@ def test_a_tuple_of_fields_is_refused_with_both_lists(option):
         assert len(pickle.loads(pickle.dumps(table)).schema.indexes) == count
 
 
+@pytest.mark.parametrize("option", ["unique", "index"])
+@pytest.mark.parametrize("given", [{"email": ("email", "token")}, {"email": 1, "token": -1}, {"by_email": "email"}])
+def test_a_dict_of_indexes_is_refused(option, given):
+    with pytest.raises(SchemaError, match=f"{option}= must be a list, not a dict"):
+        Table("pair", User, key="id", **{option: given})
+    with pytest.raises(SchemaError, match=f"{option}= must be a list, not a dict"):
+        CreateTable("pair", fields=[Field("id", int)], key="id", **{option: given})
+
+
+@pytest.mark.parametrize("fields", [["email", "token"], {"email", "token"}, {"email": 1, "token": -1}])
+def test_the_fields_of_a_key_or_an_index_must_be_a_tuple(fields):
+    with pytest.raises(SchemaError, match="write a tuple"):
+        Table("pair", User, key=fields)
+    with pytest.raises(SchemaError, match="write a tuple"):
+        Table("pair", User, key="id", unique=[fields])
+
+
 @pytest.mark.parametrize(
     ("name", "advice"),
     [

@@ -82,7 +82,7 @@ from pytikv.model.storage.dispatch import (
 from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.registry import register
 from pytikv.model.storage.stored_rows import StoredRows
-from pytikv.model.storage.table_schema import DeclaredTable, FieldSpec, Index, KeySpec, refuse_tuple, table_schema
+from pytikv.model.storage.table_schema import DeclaredTable, FieldSpec, Index, KeySpec, check_index_list, table_schema
 from pytikv.model.storage.text_layout import declared_layout
 from pytikv.model.storage.upgrades import UpgradeFunction, Upgrades
 from pytikv.model.whole_table import TableUpkeep
@@ -184,8 +184,8 @@ class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
     ) -> None:
         if not isinstance(secret, (bytes, bytearray, memoryview)):
             raise WrongType(f"the secret of a table must be bytes, not {type(secret).__name__}")
-        refuse_tuple(name, "unique", unique)
-        refuse_tuple(name, "index", index)
+        check_index_list(name, "unique", unique)
+        check_index_list(name, "index", index)
         records = records_of(cls, name, codec or "json")
         refuse_future_times(records)
         indexes = {"unique": declared_indexes(records, unique), "index": declared_indexes(records, index)}

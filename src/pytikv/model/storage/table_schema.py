@@ -305,8 +305,16 @@ def index_list(specs: Iterable[Any]) -> list[Any]:
     return list(specs)
 
 
-def refuse_tuple(table: str, option: str, specs: object) -> None:
-    """Raise SchemaError if `specs` is a tuple of fields, which could mean one composite index or several indexes."""
+def check_index_list(table: str, option: str, specs: object) -> None:
+    """Raise SchemaError if iterating over the argument `index` or `unique` could misread it.
+
+    A tuple of fields could mean one composite index or several indexes, and a dict would lose its values.
+    """
+    if isinstance(specs, Mapping):
+        raise SchemaError(
+            f"table {table!r}: {option}= must be a list, not a dict. Write {option}=[('a', 'b')] for one index over "
+            f"two fields, or {option}=[Index('a', 'b', name='by_a')] to name it"
+        )
     if not isinstance(specs, tuple) or len(specs) < 2 or any(isinstance(one, (tuple, Index)) for one in specs):
         return
     raise SchemaError(
@@ -350,8 +358,8 @@ class _Checker:
 
     def _listed(self, spec: Any, what: str) -> tuple[Any, ...]:
         """Return the fields of a key or an index that is given as one field or as a tuple."""
-        if isinstance(spec, list):
-            raise self.error(f"{what} is a list: write a tuple, {tuple(spec)!r}")
+        if isinstance(spec, (list, set, dict)):
+            raise self.error(f"{what} is a {type(spec).__name__}: write a tuple, {tuple(spec)!r}")
         if isinstance(spec, tuple):
             return spec
         return (spec,)
