@@ -111,13 +111,6 @@ def test_text_keys_serve_a_range_of_texts_only_in_their_last_part():
         assert layout.read_entry(index, entry.key, entry.value) == (key, None)
 
 
-@pytest.mark.parametrize("row", [Row(5), Row(-300, None, "a\0%b"), Row(None), Row(2**70, 0, "")])
-def test_the_entries_of_simple_indexes_equal_those_of_the_general_code(row):
-    layout = new_layout(unique=["name", ("age", "until")], index=["age", ("until", "name")])
-    arguments = row, layout.encoded_key((row.id,)), (row.id,)
-    assert layout.entries(*arguments) == layout.entries(*arguments, names=list(layout.schema.indexes))
-
-
-def test_a_value_that_no_simple_index_can_hold_is_named():
+def test_a_value_that_no_index_can_hold_is_named():
     with pytest.raises(RowError, match=r"cannot store .* in index 'name'"):
         entries_of(new_layout(index=["age", "name"]), Row(1, name="\ud800"))

@@ -328,21 +328,6 @@ class Layout:
     ) -> list[Entry]:
         """Return the entries of `record` in the indexes `names` (default: all). Raises RowError for invalid values."""
         found = []
-        if names is None and (simple := self._simple_indexes) and None not in key:
-            # This is `_entry` without its rare cases, in half the time.
-            for name, head, pick, is_unique in simple:
-                values = pick(record)
-                try:
-                    where = head + encode(values)
-                except InvalidArgument:
-                    break  # the code below names the value
-                if is_unique and None not in values:
-                    found.append(Entry(where, _NESTED_KEY % encoded_key, name, values, True))
-                else:
-                    found.append(Entry(where + encoded_key, BARE_ENTRY, name, values, False))
-            else:
-                return found
-            found = []
         for index in self._indexes if names is None else map(self.schema.indexes.__getitem__, names):
             if index.where is not None and not self.is_wanted(index, record):
                 continue
@@ -352,18 +337,6 @@ class Layout:
             else:
                 found += [self._entry(index, record, one, encoded_key, key) for one in self._values(index, record)]
         return found
-
-    @cached_property
-    def _simple_indexes(self) -> list[tuple[str, bytes, Callable[[Any], tuple[Any, ...]], bool]]:
-        """The name, head, picker and uniqueness of each index. Empty if the table or an index has further options."""
-        if self.schema.is_text or self._shards or not self.is_key_plain:
-            return []
-        for one in self._indexes:
-            if one.where is not None or one.each is not None or one.covering:
-                return []
-            if any(part.is_descending for part in one.parts):
-                return []
-        return [(one.name, self.index_heads[one.name], self.pickers[one.name], one.is_unique) for one in self._indexes]
 
     def has_same_entries(self, old: Any, new: Any) -> bool:
         """Return True if two versions of a row surely have the same entries. `sees_records` must be False."""
