@@ -42,6 +42,7 @@ MARKERS = {
     "python_full_version": f"{VERSION}.0",
 }
 NOT_INSTALLED = 3
+SERVER_START_SECONDS = 120
 LIBRARIES = (
     # Wine would download Mono and Gecko, add entries to the desktop's menus, and debug each crash.
     "mscoree,mshtml,winemenubuilder.exe,winedbg.exe=",
@@ -163,7 +164,11 @@ def wine_server() -> Iterator[None]:
     with subprocess.Popen(["wineserver", "--foreground", "--persistent=1"], env=wine_environment()) as server:
         # A program that found no server would start one in another session. This one exits if another is running.
         # The server does not announce that it is ready, so it is polled.
+        deadline = time.monotonic() + SERVER_START_SECONDS
         while server.poll() is None and not has_server():
+            if time.monotonic() > deadline:
+                server.kill()
+                sys.exit(f"Wine's server did not start within {SERVER_START_SECONDS} s")
             time.sleep(0.05)
         # Wine's services would otherwise start with Python, inherit its pipes and keep them open.
         run_quietly("wineboot")
