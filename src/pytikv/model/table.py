@@ -137,8 +137,8 @@ class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
             module `text_layout` describes their limits.
         version: The version that is stored with each value. Keep that of an existing table; a new table needs none.
         renamed: Maps the old names that stored rows have to the fields. To rename a field, write a migration.
-        upgrade: Reads a table of pytikv 0.6 or earlier whose rows still await these functions, by version. The table
-            cannot be written until a migration has converted the rows; see `CreateTable`.
+        upgrade: Functions, by version, with which to read a table without a schema whose rows have an older `version`.
+            The table cannot be written until a migration has converted these rows; see `CreateTable`.
         expires: A datetime field with the time at which a row expires; None means never. No read returns an
             expired row, and `sweep` deletes it. The table gets an index over the field.
         compress: Whether values are compressed with zstd.

@@ -159,9 +159,8 @@ class Migrations:
     def finish(self, db: Any, **options: Unpack[RunOptions]) -> Any:
         """Run the steps in `after` of the applied migrations, when the old release has stopped and will not return.
 
-        These are backfills, tightenings and drops. After an adoption, it shuts pytikv 0.2 to 0.4 out of the table.
-        The options, the result and the errors are those of `apply`. If the only unfinished migrations are not applied
-        yet, it raises SchemaError.
+        These are backfills, tightenings, drops, and the end of an adoption. The options, the result and the errors are
+        those of `apply`. If the only unfinished migrations are not applied yet, it raises SchemaError.
         """
         return self._run(db, "finish", dict(options))
 

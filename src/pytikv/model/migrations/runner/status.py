@@ -28,7 +28,7 @@ class StepStatus:
         state: "pending", "running" (also after an interruption), "failed", "skipped" or "done".
         error: Why the step has failed, or an empty string.
         deletes_data: Whether the step drops an existing table, a field of one, or its expired rows.
-        ends_adoption: Whether pytikv 0.2 to 0.4 can no longer use the table once the step has begun.
+        ends_adoption: Whether the step ends the adoption of a table, which locks out clients that ignore its schema.
     """
 
     migration: str
