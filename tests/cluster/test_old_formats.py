@@ -2,11 +2,17 @@
 
 `samples/format-1.tar.gz` is the folder of a cluster from commit 447a041, without its logs. It has three stores with
 API v2, the keyspace `orders`, and two regions. `store-3` was stopped before the last write, which it must get from the
-Raft log of the others. Never write a sample again: add a new sample for each new format.
+Raft log of the others.
+
+`samples/cluster-0.7.0.json` is the `cluster.json` of a stopped cluster of that version, whose members all have `inner`.
+
+Never write a sample again: add a new sample for each new format.
 """
 
 from __future__ import annotations
 
+import json
+import shutil
 import tarfile
 from pathlib import Path
 
@@ -14,6 +20,7 @@ import pytest
 
 import pytikv
 from pytikv.cluster import LocalCluster
+from tests.backup.running import command
 
 SAMPLES = Path(__file__).with_name("samples")
 
@@ -38,3 +45,10 @@ def test_a_cluster_of_format_1_starts(home_of_clusters):
             with db.begin() as txn:
                 txn.put(b"a", txn.get(b"a") + b" again")
             assert dict(db.snapshot().scan()) == {b"a": b"left again", b"z": b"right" * 100}
+
+
+def test_a_stopped_cluster_of_0_7_is_listed(home_of_clusters):
+    (home_of_clusters / "shop").mkdir(parents=True)
+    shutil.copy(SAMPLES / "cluster-0.7.0.json", home_of_clusters / "shop/cluster.json")
+    listed = json.loads(command("cluster", "ps", "--json").stdout)
+    assert listed == {"name": "shop", "running": False, "url": "tikv://127.0.0.1:21023", "stores": 1}

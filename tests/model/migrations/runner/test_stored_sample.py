@@ -3,6 +3,7 @@
 `python -m tests.model.migrations.runner.test_stored_sample` wrote the samples, with their files. Do not renew them.
 """
 
+import functools
 from pathlib import Path
 
 import pytest
@@ -112,7 +113,42 @@ def test_a_database_remembers_what_its_squashed_migration_replaces(tmp_path):
         assert (folder.deploy(db), folder.states(db), column(db)) == ([], ["finished", "unknown"], [0, 1, 2, 3, 4])
 
 
+TO_CENTS = """
+def to_cents(row):
+    return {"cents": row["credit"] * 100}
+"""
+
+
+def write_stopped_run(db):
+    """`apply --stopped` has converted two of five rows, and has stored their checksums. A drop follows."""
+    folder = Folder("migrations").write(1, USER % "")
+    folder.apply(db)
+    fill(db)
+    after = 'Backfill("user", to_cents), DropField("user", "credit")'
+    folder.write(2, 'AddField("user", "cents", int, missing=0)', after, TO_CENTS)
+    interrupt(functools.partial(folder.apply, stopped=True), db)
+
+
+def test_a_stopped_run_continues_if_its_converted_rows_are_unchanged(tmp_path):
+    with opened(SAMPLES / "stopped_run.json", tmp_path) as db:
+        folder = Folder("migrations")
+        with pytest.raises(SchemaError, match="0002_step belongs to an unfinished apply --stopped"):
+            folder.apply(db)
+        users().update(db, 4, credit=9)
+        folder.apply(db, stopped=True)
+        assert (folder.states(db), column(db, "cents")) == (["finished", "finished"], [0, 100, 200, 300, 900])
+
+
+def test_a_stopped_run_notices_a_write_to_a_converted_row(tmp_path):
+    with opened(SAMPLES / "stopped_run.json", tmp_path) as db:
+        users().update(db, 1, credit=9)
+        with pytest.raises(SchemaError, match="the row with the key 1"):
+            Folder("migrations").apply(db, stopped=True)
+        assert column(db) == [0, 9, 2, 3, 4]
+
+
 if __name__ == "__main__":
     freeze(write_format_1, SAMPLES)
     freeze(write_squashed, SAMPLES)
     freeze(write_from_squash, SAMPLES)
+    freeze(write_stopped_run, SAMPLES)
