@@ -209,6 +209,21 @@ def test_an_empty_listing_names_the_keyspaces_that_have_tables(run, fill, monkey
 # --- mistakes ---------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.parametrize("command", ["table store-schema", "table check", "doctor", "maintain --once"])
+@pytest.mark.parametrize("second", ["--tables blog", "--tables=blog"])
+def test_a_command_that_takes_one_module_does_not_ignore_another(run, fill, command, second):
+    fill("a")
+    done = run(*command.split(), "--tables", "other", *second.split())
+    assert (done.code, done.out) == (2, "")
+    assert "takes --tables only once" in done.err
+
+
+def test_an_argument_that_reads_like_the_option_of_the_module_is_not_counted(run, fill):
+    fill("a")
+    done = run("table", "get", "--tables", "blog", "--", "--tables", "1")
+    assert "has no table '--tables'" in done.err
+
+
 @pytest.mark.parametrize(
     ("word", "code", "advice"),
     [
