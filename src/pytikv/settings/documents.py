@@ -92,7 +92,7 @@ def to_toml(values: Mapping[str, Any], what: str = "the configuration") -> str:
         import tomli_w
     except ImportError:
         raise ConfigError(
-            f'{what} cannot be written without tomli-w: install "pytikv[cluster]" or "pytikv[k8s]"'
+            f'{what} cannot be written without tomli-w: install "pytikv[server]" or "pytikv[k8s]"'
         ) from None
     try:
         check_limits(values)

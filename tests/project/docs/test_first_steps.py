@@ -66,6 +66,10 @@ def test_the_readme_first_installs_what_a_service_and_its_examples_need():
     assert len({name for name, _ in installed_by(first)}) <= 20
 
 
+def test_the_extra_server_brings_what_writes_the_configuration_of_a_local_cluster():
+    assert "tomli-w" in {name for name, _ in installed_by("server")}
+
+
 @pytest.mark.long
 def test_the_extra_all_brings_what_any_part_needs():
     source = "\n".join(path.read_text("utf-8") for path in (ROOT / "src").rglob("*.py") if "_pb2" not in path.name)
