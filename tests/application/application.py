@@ -37,9 +37,10 @@ from tests.application.workload.tables import (
     has_pauses,
     has_plain_tables,
     has_releases,
+    stores_schemas,
     with_migrations,
 )
-from tests.application.workload.writes import first_rows
+from tests.application.workload.writes import delete, first_rows
 
 
 @contextlib.contextmanager
@@ -152,6 +153,8 @@ class Application:
         is_adopted = has_first_file and client.draw.has("adoption", 0.25)
         if has_first_file and not is_adopted:
             await self._first_migration().apply(client.db)
+        if self.releases.first_migrated and stores_schemas(client.draw):
+            await self._store_first_schemas(client)
         old_client = dataclasses.replace(client, program=client.old_program)
         for call in first_rows(client.draw):
             await old_client.single(call)
@@ -163,6 +166,27 @@ class Application:
         self._first_pairs = await self._pairs(client)
         if may_split and client.draw.has("regions", 0.6):
             await client.db.split(client.draw.some(self.borders(), 1, 4) + client.draw.some([*self._first_pairs], 0, 8))
+
+    async def _store_first_schemas(self, client: Client) -> None:
+        """Store each schema ahead of the script, which would store fewer rules, or race with a complete class."""
+        draw, whole = Draw(self.seed, "first schemas"), self.releases.whole_view(0)
+        # Calls through the same `Table` object would share one attempt.
+        command = self.repository.program(dataclasses.replace(whole, program="command"))
+        script = self.client("first script", client.db, client.rt, self.releases.view(0, "script"))
+
+        async def write_soon(table: Table) -> None:
+            await client.rt.sleep(draw.uniform(0, 0.02))
+            await client.single(delete(client.draw, table))
+
+        for table in whole.schema.tables.values():
+            store = command.run(f"store_schema({table.name}, txn)", client.db)
+            if draw.chance(0.5):
+                await client.rt.gather(store, write_soon(table))
+            else:
+                assert await store, f"store-schema has found a schema of the new table {table.name}"
+            self.counts["first schemas of store-schema"] += 1
+        for table in script.draw.schema.tables.values():
+            await script.single(delete(script.draw, table))
 
     def _first_migration(self) -> Migrations:
         if self.releases:

@@ -34,6 +34,7 @@ from tests.application.workload.operations import (
 from tests.application.workload.reads import all_of
 from tests.application.workload.refused import draw_refused_view
 from tests.application.workload.releases import COMPLETE, MESSAGE, Release, View
+from tests.application.workload.tables import stores_schemas
 from tests.application.workload.writes import delete, put, put_with
 
 T = TypeVar("T")
@@ -60,6 +61,7 @@ class Operator:
         self._rt = rt
         self._draw = Draw(fleet.app.seed, "operator")
         self._stop_draw = Draw(fleet.app.seed, "stopped runs")
+        self._schema_draw = Draw(fleet.app.seed, "store-schema")
         self._deployments: list[tuple[int, int]] = []
         """The release before and the one after each `apply` that is not finished."""
         self._may_have_stale_rows = False
@@ -194,6 +196,8 @@ class Operator:
         if self._fleet.views[_SCRIPT].is_outdated_by(self._releases[target]):
             await self._replace(_SCRIPT, target)
         await self._remove(target)
+        if self._runs_store_schema():
+            await self._expect_stored(self._releases.whole_view(target))
 
     async def _catch_up(self, target: int) -> None:
         """Take restored tables through the later releases."""
@@ -226,6 +230,8 @@ class Operator:
             await self._break_coming_rule(self._releases.rules([target]))
         if not new and not is_repeated and self._draw.chance(0.5):
             await self._replace(f"{COMPLETE}-1", target)
+        if not unique and self._runs_store_schema():
+            await self._store_ahead(view)
         early = [table for table in view.schema.tables if table not in unique and (not new or self._draw.chance(0.5))]
         for table in early:
             await self._write_first(view, table)
@@ -255,10 +261,43 @@ class Operator:
         self._note("first writes of a release", view.release)
         self._fleet.contended = view.release, name, key
         await self._rt.sleep(leases.LEASE_S / 4)
-        await self._retried(lambda: self._client(view).single(put_with(draw, table, key, values)))
+
+        async def write(delay_s: float = 0) -> None:
+            if delay_s:
+                await self._rt.sleep(delay_s)
+            await self._retried(lambda: self._client(view).single(put_with(draw, table, key, values)))
+
+        if self._runs_store_schema():
+            await self._rt.gather(self._store_schema(view, name), write(self._schema_draw.uniform(0, 0.05)))
+        else:
+            await write()
         await self._rt.sleep(leases.LEASE_S)
         self._fleet.contended = None
         await self._retried(lambda: self._client(view).single(all_of(Query(table))))
+
+    def _runs_store_schema(self) -> bool:
+        return stores_schemas(self._schema_draw) and self._schema_draw.chance(0.5)
+
+    async def _store_schema(self, view: View, name: str, *, is_quiet: bool = True) -> None:
+        self._note("store-schema", view.release)
+        program = self._app.repository.program(view)
+        title = f"store-schema {name} of release {view.release}"
+        command = self._witnessed(title, lambda db, **_: program.run(f"store_schema({name}, txn)", db))
+        await self._fleet.run(command, is_quiet=is_quiet)
+
+    async def _store_ahead(self, view: View) -> None:
+        """A class that omits some fields can use a new one only if that is stored, and a read stores nothing."""
+        for name in view.schema.tables:
+            await self._store_schema(view, name, is_quiet=False)
+        client = self._client(self._releases.view(view.release, "billing"))
+        for table in client.draw.schema.tables.values():
+            await self._retried(functools.partial(client.single, all_of(Query(table))))
+
+    async def _expect_stored(self, view: View) -> None:
+        program = self._app.repository.program(view)
+        for name in view.schema.tables:
+            is_stored = await self._retried(functools.partial(program.run, f"store_schema({name}, txn)", self.db))
+            assert not is_stored, f"store-schema has changed {name}, although the {view} has written it"
 
     async def _build_index(self, release: int, table: str, index: Index) -> None:
         """If rows have the same unique value, correct them and build it again."""
@@ -297,6 +336,8 @@ class Operator:
         self._app.log.append(str(view))
         program, name = self._app.repository.program(view), self._draw.choice(tables)
         source = delete(self._client(view).draw, view.schema.tables[name]).source
+        if self._runs_store_schema():
+            source = f"store_schema({name}, txn)"
         try:
             await self._retried(functools.partial(program.run, source, self.db))
         except SchemaError as error:

@@ -21,6 +21,7 @@ import pydantic_core
 
 from pytikv import model
 from pytikv.model import bulk
+from pytikv.tools.cli.table.upkeep import _store_schema
 from tests.application import messages, nested
 from tests.application.interruptions import Stop, continued, or_failure, restarted_with_once
 from tests.application.truth.answers import Record
@@ -178,6 +179,13 @@ async def check(table: model.Table[Any], db: Any, **options: Any) -> None:
     report = await table.check(db, **options)
     if report.problems:
         raise ProblemsFound(*report.problems)
+
+
+async def store_schema(table: model.Table[Any], db: Any) -> bool:
+    """Do what `pytikv table store-schema` does for one table. A second run must find nothing to store."""
+    is_stored = await _store_schema(db, table)
+    assert not await _store_schema(db, table), f"store-schema has left the schema of {table.name} incomplete"
+    return is_stored
 
 
 def running_tables() -> list[model.Table[Any]]:

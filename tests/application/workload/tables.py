@@ -40,6 +40,11 @@ def has_releases(draw: Draw) -> bool:
     return with_migrations(draw) and draw.has("releases", 0.4)
 
 
+def stores_schemas(draw: Draw) -> bool:
+    """Return True if the releases without migrations run `table store-schema`."""
+    return draw.has("store-schema commands")
+
+
 def has_faults(draw: Draw) -> bool:
     """Faults excuse many errors, so most seeds have none."""
     return draw.has("faults", 0.35)
