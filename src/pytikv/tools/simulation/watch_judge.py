@@ -2,6 +2,7 @@
 
 * A watch must have delivered exactly the versions up to its position, with their values and old values: once, in commit
   order or for each key in order. Above its position it may have delivered the next ones.
+* Reserved records are left out, unless the watch begins among the reserved keys.
 * The changes that `transactions` returns together must be one whole transaction.
 * The watches of a consumer that restarts must have delivered every version at least once.
 """
@@ -20,6 +21,8 @@ from pytikv.server.mvcc.keys import data_key, split_data_key, wire_key
 from pytikv.server.mvcc.records import WriteType, decode_write
 
 _FIRST_HIDDEN_SOURCE: Final = 256
+_RESERVED: Final = b"\xff\xffpytikv/unfinished/"
+_RECORDS: Final = _RESERVED + b"record/"
 
 Versions = dict[tuple[bytes, int], tuple[int, bytes | None, int]]
 """The start_ts, the value (None: deleted) and the txn_source, by wire key and commit_ts."""
@@ -64,12 +67,12 @@ def versions_of(records: Iterable[tuple[bytes, bytes]], long_values: Mapping[byt
 def owed_changes(versions: Versions, plan: WatchPlan, start_ts: int) -> list[Fact]:
     """Return the changes that a watch from `start_ts` must deliver, in commit order."""
     owed: list[Fact] = []
-    hidden = plan.hidden_prefix
+    shows_records = plan.is_log or plan.start_key[plan.prefix_bytes :] >= _RESERVED
     last: dict[bytes, bytes | None] = {}
     for (key, commit_ts), (began, value, source) in sorted(versions.items()):
         old, last[key] = last.get(key), value
         is_inside = plan.start_key <= key and (not plan.end_key or key < plan.end_key)
-        if hidden and key.startswith(hidden):
+        if not shows_records and key.startswith(_RECORDS, plan.prefix_bytes):
             continue
         if is_inside and commit_ts > start_ts and source < _FIRST_HIDDEN_SOURCE and source != plan.skip_source:
             owed.append(Fact(commit_ts, began, key[plan.prefix_bytes :], value, old or None, source))

@@ -3,6 +3,8 @@
 Consumers follow the workload's keys. They suffer the faults of the other clients, and their own:
 they are killed or stop reading, and stores fall silent or run out of memory for them.
 
+In some runs, one more client writes reserved records and their neighboring keys, and one more consumer watches them.
+
 When the faults have ended, a last client dies during a commit. Every consumer must then reach the present within
 `_CATCH_UP_S`, while only watches and garbage collection resolve locks. Then `watch_judge` compares the deliveries with
 the store, and the transactions are judged as in any other run.
@@ -16,8 +18,11 @@ import random
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
+from pytikv.client.txn.admin.deletion_notes import leave_note
+from pytikv.client.txn.admin.followers import NOTE_PREFIX, Note
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.gc.visibility import Visibility
+from pytikv.client.unfinished import DELETION_NOTE_PREFIX, RESERVED_PREFIX
 from pytikv.client.watch.changes import Change
 from pytikv.client.watch.matcher import ROW_BYTES
 from pytikv.client.watch.options import MIN_BUFFER_BYTES
@@ -43,6 +48,17 @@ _OUTAGES_S: Final = (0.0, 0.0, 1.0, 5.0, 25.0)
 _LAST_COLLECTION: Final = 0.5
 """In this share of the runs, a consumer dies when the workload has ended, and all old versions are collected."""
 _LAST_CLIENT: Final = "last-client"
+_RESERVED_SHARE: Final = 0.4
+"""The share of the runs with reserved records."""
+_RECORD_WRITER: Final = "record-writer"
+_RECORD_WRITES: Final = 12
+_RESERVED_KEYS: Final = (
+    NOTE_PREFIX + b"1",
+    NOTE_PREFIX + b"2",
+    RESERVED_PREFIX + b"record",
+    RESERVED_PREFIX + b"record0",
+)
+"""Two records, and the keys directly before and after all records, which a watch must deliver."""
 _LOOK_S: Final = 0.2
 _SHORTAGES: Final = (
     FeedSettings(memory_quota_bytes=1),
@@ -105,6 +121,11 @@ class _WatchRun(TxnRun):
         super().__init__(seed, options)
         self._rng = rng = self.world.rng.child("consumers")
         drawn = [ConsumerOptions.draw(rng, options.api_version) for _ in range(rng.randint(2, 3))]
+        reserved = self.world.rng.child("reserved keys")
+        self._has_records = reserved.random() < _RESERVED_SHARE
+        if self._has_records:
+            start = reserved.choice([b"s", RESERVED_PREFIX, b"a" if options.api_version == "2" else b"s"])
+            drawn.append(dataclasses.replace(ConsumerOptions.draw(reserved, options.api_version), start=start, end=b""))
         self._consumers = [
             Consumer(f"consumer-{number}", dataclasses.replace(one, **fixed), rng.child(f"consumer {number}"))
             for number, one in enumerate(drawn)
@@ -130,6 +151,32 @@ class _WatchRun(TxnRun):
             self._start(consumer, self.world.process(consumer.name))
         while not self.failures and any(consumer.stored is None for consumer in self._consumers):
             await here.sleep(_LOOK_S)
+        if self._has_records:
+            self.start_client(_RECORD_WRITER)
+
+    async def client(self, rt: SimRuntime, number: int, rng: random.Random) -> None:
+        if rt.name != _RECORD_WRITER:
+            await super().client(rt, number, rng)
+            return
+        client = await self.connect(rt)
+        for _ in range(_RECORD_WRITES):
+            await attempt(self._write_records(client, rng))
+            await rt.sleep(rng.expovariate(1 / self.options.pause_seconds))
+        await attempt(client.close())
+
+    async def _write_records(self, client: AsyncTransactionClient, rng: random.Random) -> None:
+        """Leave the note of a range delete, or change some of `_RESERVED_KEYS` in one transaction."""
+        # The note would rightly end a watch of the whole keyspace. No range is deleted: the judge needs all versions.
+        if all(consumer.options.start for consumer in self._consumers) and rng.random() < 0.3:
+            await leave_note(client._backend, b"0", b"1")
+            return
+        txn = await client.begin(txn_source=rng.choice([0, 1]))
+        for key in rng.sample(_RESERVED_KEYS, rng.randint(1, 3)):
+            if rng.random() < 0.3:
+                await txn.delete(key)
+            else:
+                await txn.put(key, Note(b"a", b"c", txn.start_ts).encode())
+        await txn.commit()
 
     def _start(self, consumer: Consumer, rt: SimRuntime) -> None:
         async def consume() -> None:
@@ -153,7 +200,15 @@ class _WatchRun(TxnRun):
             consumer.is_stopping = True
         while not self.failures and not all(consumer.is_stopped for consumer in self._consumers):
             await here.sleep(_LOOK_S)
+        if self._has_records:
+            await self._resolve_record_locks(here)
         await super().finish(here)
+
+    async def _resolve_record_locks(self, here: SimRuntime) -> None:
+        """Read the reserved keys, because the last check allows no lock."""
+        async with await self.connect(here, timeout=_CATCH_UP_S) as client:
+            async for _ in client.snapshot().scan_prefix(RESERVED_PREFIX):
+                pass
 
     async def _catch_up(self, here: SimRuntime, ts: int, deadline: float) -> None:
         for consumer in self._consumers:
@@ -379,6 +434,9 @@ class Consumer:
         yield from self._findings
         for delivery in self.deliveries:
             yield from differences(delivery, versions)
+            # The judge takes the source of a note from the store, so it would accept a wrong one.
+            if any(change.key.startswith(DELETION_NOTE_PREFIX) for change in delivery.changes):
+                yield "a watch delivered the note of a range delete"
         for chain in filter(None, self.chains):
             yield from gaps(chain, versions)
         for delivery in self._overflows:
