@@ -2,6 +2,7 @@
 
 import pytest
 
+from pytikv import AsyncTransactionClient
 from pytikv.client.txn import watching
 from pytikv.client.watch import feed, watch
 from pytikv.client.watch.feed import Stalls
@@ -29,6 +30,22 @@ def test_watches_deliver_the_committed_versions():
     faults = {name for outcome in outcomes for name in outcome.faults}
     assert faults >= {"consumer death", "paused reader", "silent subscription", "full quota", "split", "crash", "break"}
     assert sum(outcome.counts()["changes"] for outcome in outcomes) > 50
+
+
+@pytest.mark.long
+def test_garbage_is_collected_beside_the_watches(monkeypatch):
+    life_times = []
+    gc = AsyncTransactionClient.gc
+
+    async def noted_gc(self, *, life_time):
+        life_times.append(life_time)
+        return await gc(self, life_time=life_time)
+
+    monkeypatch.setattr(AsyncTransactionClient, "gc", noted_gc)
+    outcome = short_run(0, CALM | {"gc": True})
+    assert outcome.ok, outcome.describe()
+    # The collection that ends some runs has the life time 0.
+    assert any(life_times)
 
 
 def test_lost_history_is_reported(monkeypatch):

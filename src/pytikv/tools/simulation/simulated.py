@@ -340,6 +340,9 @@ class SimulatedRun(ABC):
 
     async def _with_client(self, rt: SimRuntime, work: Callable[[SimRuntime, Any], Awaitable[None]]) -> None:
         client = await self.connect(rt)
+        # Background work ends when no client is running, so it must not begin before the first one.
+        while not self._started:
+            await rt.sleep(_LOOK_SECONDS)
         await work(rt, client)
         await attempt(client.close())
 
