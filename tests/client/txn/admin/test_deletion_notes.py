@@ -7,7 +7,10 @@ import pytest
 import pytikv
 from pytikv.backup import ChangesLost, backup, copy, restore, verify
 from pytikv.client.txn.admin import deletion_notes
-from pytikv.client.txn.admin.deletion_notes import NOTE_VALUE, around_notes, decode_note, encode_note
+from pytikv.client.txn.admin.deletion_notes import NOTE_VALUE, decode_note, encode_note
+from pytikv.client.txn.admin.followers import NOTE_PREFIX as FOLLOWER_PREFIX
+from pytikv.client.txn.admin.followers import Note
+from pytikv.client.txn.admin.ranges import outside_prefix
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.txn.reads.restores import RESERVED_PREFIX
 from pytikv.client.unfinished import DELETION_NOTE_PREFIX as NOTE_PREFIX
@@ -63,7 +66,7 @@ def test_long_borders_are_rounded_outwards(db):
 def test_a_range_loses_exactly_the_keys_of_notes():
     keys = [b"", b"a", RESERVED_PREFIX, NOTE_PREFIX, NOTE_PREFIX + b"1", NOTE_PREFIX[:-1] + b"0", b"\xff" * 9]
     for low, high in itertools.product(keys, repeat=2):
-        left = around_notes(b"x", b"x" + low, b"x" + high)
+        left = outside_prefix(b"x" + NOTE_PREFIX, b"x" + low, b"x" + high)
         covered = [key for key in keys if any(start <= b"x" + key < end for start, end in left)]
         assert covered == [key for key in keys if low <= key < high and not key.startswith(NOTE_PREFIX)]
 
@@ -75,6 +78,21 @@ def test_a_delete_of_everything_spares_earlier_notes_and_scans_hide_them(filled,
     getattr(filled, call)(b"b", ABOVE_ALL)
     assert notes(filled) == [(b"a", b"b")] * 2 + [(b"b", b"")] * 2
     assert list(filled.snapshot().scan()) == []
+
+
+@pytest.mark.parametrize("call", ["delete_range", "unsafe_destroy_range"])
+def test_a_delete_of_the_last_keys_spares_the_records_of_other_keys(filled, call):
+    reserved = {FOLLOWER_PREFIX + b"1": Note(b"a", b"b", 1).encode(), RESERVED_PREFIX + b"marker": b"{}"}
+    filled.run(lambda txn: txn.batch_put({**reserved, b"\xff" * 9: b"4"}))
+    getattr(filled, call)(b"z", ABOVE_ALL)
+    assert dict(filled.snapshot().batch_get([*reserved, b"m", b"z", b"\xff" * 9])) == {**reserved, b"m": b"2"}
+
+
+@pytest.mark.parametrize("start", [b"", RESERVED_PREFIX])
+def test_a_delete_of_all_keys_or_of_the_reserved_ones_removes_markers(db, start):
+    db.run(lambda txn: txn.put(RESERVED_PREFIX + b"marker", b"{}"))
+    db.delete_range(start, ABOVE_ALL)
+    assert db.snapshot().get(RESERVED_PREFIX + b"marker") is None
 
 
 def test_notes_go_only_behind_the_safe_point(db, monkeypatch):

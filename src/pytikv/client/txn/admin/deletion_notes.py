@@ -70,13 +70,6 @@ def _key_at(ts: int) -> bytes:
     return DELETION_NOTE_PREFIX + b"%016x" % ts
 
 
-def around_notes(keyspace_prefix: bytes, low: bytes, high: bytes) -> list[tuple[bytes, bytes]]:
-    """Return the parts of the wire key range `[low, high)` that lie outside the keys of the notes."""
-    first = keyspace_prefix + DELETION_NOTE_PREFIX
-    sides = [(low, min(high, first)), (max(low, prefix_end(first)), high)]
-    return [(start, end) for start, end in sides if start < end]
-
-
 def _options() -> TxnOptions:
     # A range delete is the way to free a disk that is almost full.
     return TxnOptions(isolation="SI", disk_full="almost_full", txn_source=HIDDEN_SOURCE)

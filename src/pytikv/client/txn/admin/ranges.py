@@ -20,16 +20,18 @@ from functools import partial
 from typing import Any, Final
 
 from pytikv.calls.current import effective
+from pytikv.client.arguments import prefix_end
 from pytikv.client.connections.rpcs import KV_DELETE_RANGE, SPLIT_REGION, UNSAFE_DESTROY_RANGE
 from pytikv.client.regions.store_errors import check_text
 from pytikv.client.requests.by_region import Piece, run_bounded
 from pytikv.client.requests.call import Call
-from pytikv.client.txn.admin.deletion_notes import around_notes, leave_note, remove_old_notes
+from pytikv.client.txn.admin.deletion_notes import leave_note, remove_old_notes
 from pytikv.client.txn.admin.followers import stop_followers
 from pytikv.client.txn.admin.range_task import CONCURRENCY, OnProgress, RangeTask
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.backend.key_batches import CHECK_EVERY_S, UNREPORTED_S, for_each_batch, scatter_one
 from pytikv.client.txn.backend.key_errors import key_error
+from pytikv.client.unfinished import DELETION_NOTE_PREFIX, RESERVED_PREFIX
 from pytikv.codec.api import ABOVE_ALL
 from pytikv.errors import DeadlineExceeded, InvalidArgument, Outcome, ServerError, TikvError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -43,6 +45,20 @@ def _wire_range(backend: TxnBackend, start: bytes, end: bytes) -> tuple[bytes, b
     if not high:
         raise InvalidArgument("removing a range needs an end in API v1: give a key that is larger than all keys in it")
     return low, high
+
+
+def _spared_prefix(start: bytes) -> bytes:
+    """Return the prefix of the reserved keys that a delete of user keys from `start` on must leave."""
+    # Reserved keys sort last, but describe restores, followers and jobs anywhere, also before `start`.
+    if start and start < RESERVED_PREFIX:
+        return RESERVED_PREFIX
+    return DELETION_NOTE_PREFIX
+
+
+def outside_prefix(prefix: bytes, low: bytes, high: bytes) -> list[tuple[bytes, bytes]]:
+    """Return the parts of the range `[low, high)` whose keys do not begin with `prefix`."""
+    sides = [(low, min(high, prefix)), (max(low, prefix_end(prefix)), high)]
+    return [(start, end) for start, end in sides if start < end]
 
 
 async def _announce(backend: TxnBackend, start: bytes, end: bytes) -> None:
@@ -76,11 +92,13 @@ async def _announced(backend: TxnBackend, start: bytes, end: bytes) -> AsyncIter
 
 
 async def _delete(
-    backend: TxnBackend, low: bytes, high: bytes, *, spares_notes: bool, on_progress: OnProgress | None = None
+    backend: TxnBackend, low: bytes, high: bytes, *, spared: bytes | None, on_progress: OnProgress | None = None
 ) -> None:
     async def step(piece: Piece, call: Call) -> tuple[int, bytes | None]:
-        keys = piece.start_key, piece.end_key
-        for start_key, end_key in around_notes(backend.codec.prefix, *keys) if spares_notes else [keys]:
+        parts = [(piece.start_key, piece.end_key)]
+        if spared is not None:
+            parts = outside_prefix(backend.codec.prefix + spared, piece.start_key, piece.end_key)
+        for start_key, end_key in parts:
             request = kvrpcpb.DeleteRangeRequest(start_key=start_key, end_key=end_key)
             with call.writing():
                 response = await backend.send(KV_DELETE_RANGE, piece.region, request, call)
@@ -94,12 +112,12 @@ async def delete_range(backend: TxnBackend, start: bytes, end: bytes, *, on_prog
     """Remove a range of user keys, region by region."""
     low, high = _wire_range(backend, start, end)
     async with _announced(backend, start, end):
-        await _delete(backend, low, high, spares_notes=True, on_progress=on_progress)
+        await _delete(backend, low, high, spared=_spared_prefix(start), on_progress=on_progress)
 
 
 async def delete_everything(backend: TxnBackend) -> None:
     """Remove all keys of the keyspace, including the notes of range deletes, and leave no note. For tests."""
-    await _delete(backend, *_wire_range(backend, b"", ABOVE_ALL), spares_notes=False)
+    await _delete(backend, *_wire_range(backend, b"", ABOVE_ALL), spared=None)
 
 
 async def unsafe_destroy_range(backend: TxnBackend, start: bytes, end: bytes) -> None:
@@ -111,7 +129,7 @@ async def unsafe_destroy_range(backend: TxnBackend, start: bytes, end: bytes) ->
         return
     call = backend.call(effective(backend.rt.now(), max(DESTROY_TIMEOUT_S, backend.config.timeout)))
     async with _announced(backend, start, end):
-        for start_key, end_key in around_notes(backend.codec.prefix, low, high):
+        for start_key, end_key in outside_prefix(backend.codec.prefix + _spared_prefix(start), low, high):
             await _destroy(backend, kvrpcpb.UnsafeDestroyRangeRequest(start_key=start_key, end_key=end_key), call)
 
 
