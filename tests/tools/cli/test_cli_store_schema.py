@@ -66,6 +66,15 @@ def test_a_table_that_needs_a_migration_does_not_stop_the_others(db_0_6, with_mo
     assert "no schema was stored for table 'upgraded'" in done.err
 
 
+def test_a_table_with_two_declarations_gets_no_schema(db_0_6, with_module):
+    others = "script = old.grouped()\nparents = alias = old.family()[0]"
+    done = with_module("table", "store-schema", more=others)
+    assert (done.code, done.out) == (1, "parent: schema stored\n")
+    assert "table 'grouped' is declared several times" in done.err
+    assert with_module("table", "store-schema", "grouped", more=others).code == 1
+    assert with_module("table", "store-schema").out == "grouped: schema stored\n"
+
+
 def test_doctor_advises_no_build_for_a_table_that_needs_a_migration(db_0_6, with_module):
     coded = 'coded = old.coded(Index(c.email.lower(), name="lower"))'
     assert "was computed by code" in with_module("table", "build-index", "coded", "lower", more=coded).err

@@ -81,20 +81,25 @@ class ReadFlags(TableFlags):
 
 
 def find_tables(spec: str | None) -> dict[str, Table[Any]]:
-    """Return the tables of a module, or else of the project, like `_by_name`. Raises Failure."""
+    """Return the tables of a module, or else of the project, like `by_name`. Raises Failure."""
+    tables = declarations(spec)
+    # The services of a project may have different classes for one table, and the result depends on the class.
+    if not spec and (ambiguous := overridden(tables)):
+        raise Failure(f"the project declares table {ambiguous[0].name!r} several times", advice=_ADVICE, code=USAGE)
+    return by_name(tables)
+
+
+def declarations(spec: str | None) -> list[Table[Any]]:
+    """Return all tables of a module, or else of the project, also several of one name. Raises Failure."""
     if not spec and setting("tables"):
-        return _by_name(_unambiguous(project_tables()))
-    _, tables = module_and_tables(spec)
-    return _by_name(tables)
+        return project_tables()
+    return module_and_tables(spec)[1]
 
 
-def _unambiguous(tables: list[Table[Any]]) -> list[Table[Any]]:
-    """The services of a project may have different classes for one table, and the result depends on the class."""
+def overridden(tables: list[Table[Any]]) -> list[Table[Any]]:
+    """Return the declarations that are followed by another one of the same table."""
     last = {table.schema.place: table for table in tables}
-    for table in tables:
-        if table is not last[table.schema.place]:
-            raise Failure(f"the project declares table {table.name!r} several times", advice=_ADVICE, code=USAGE)
-    return tables
+    return [table for table in tables if table is not last[table.schema.place]]
 
 
 def project_tables() -> list[Table[Any]]:
@@ -136,7 +141,12 @@ def module_and_tables(spec: str | None) -> tuple[ModuleType, list[Table[Any]]]:
 
 def find_table(spec: str | None, name: str) -> Table[Any]:
     """Return one table of a module. Raises Failure."""
-    tables, source = find_tables(spec), spec or "the project"
+    return choose_table(find_tables(spec), spec, name)
+
+
+def choose_table(tables: Mapping[str, Table[Any]], spec: str | None, name: str) -> Table[Any]:
+    """Return one of the tables that the module `spec` declares. Raises Failure."""
+    source = spec or "the project"
     named = [table for table in tables.values() if table.name == name]
     if not named:
         raise Failure(f"{source} has no table {name!r}; it has {', '.join(tables)}", code=USAGE)
@@ -147,7 +157,7 @@ def find_table(spec: str | None, name: str) -> Table[Any]:
 
 
 def reflected_tables(db: TransactionClient) -> dict[str, Table[Any]]:
-    """Return the tables that the store describes, like `_by_name`. Standard error says what is left out."""
+    """Return the tables that the store describes, like `by_name`. Standard error says what is left out."""
     from pytikv.model import SchemaError, Table
     from pytikv.model.storage.dispatch import in_client
     from pytikv.model.upkeep.discovery import stored_tables
@@ -164,10 +174,10 @@ def reflected_tables(db: TransactionClient) -> dict[str, Table[Any]]:
             found.append(Table.reflect(db, one.name, prefix=one.prefix))
         except SchemaError as error:
             output.note(f"table {escape(one.prefix) + one.name!r} is left out: {error}")
-    return _by_name(found)
+    return by_name(found)
 
 
-def _by_name(tables: Iterable[Table[Any]]) -> dict[str, Table[Any]]:
+def by_name(tables: Iterable[Table[Any]]) -> dict[str, Table[Any]]:
     """Return tables by name, or by prefix and name if they share the name. If they share both, the last counts."""
     places = {(table.schema.prefix, table.name): table for table in tables}
     counts = collections.Counter(name for _, name in places)

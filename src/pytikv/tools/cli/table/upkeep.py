@@ -21,8 +21,12 @@ from pytikv.tools.cli.table.modules import (
     NameArgument,
     ReadFlags,
     TableFlags,
+    by_name,
+    choose_table,
+    declarations,
     find_table,
     find_tables,
+    overridden,
     readable_table,
     reflected_tables,
 )
@@ -159,15 +163,25 @@ def store_schema(
     """Store the schemas of tables without migrations now, as their first write would.
 
     Run it with the complete declarations, so that a script that declares less cannot store its own. No row is scanned
-    or changed. If a table needs a migration, the others are still stored, and the exit code is 1.
+    or changed. If a table needs a migration or has several declarations, the others are still stored, and the exit code
+    is 1.
     """
     from pytikv.model import SchemaError
     from pytikv.model.storage.dispatch import in_client
 
-    chosen = find_tables(flags.tables) if name is None else {name: find_table(flags.tables, name)}
+    declared = declarations(flags.tables)
+    ambiguous = {table.schema.place for table in overridden(declared)}
+    chosen = by_name(declared)
+    if name is not None:
+        chosen = {name: choose_table(chosen, flags.tables, name)}
     refused = []
     with transaction_client(flags.url) as db:
         for label, table in chosen.items():
+            if table.schema.place in ambiguous:
+                advice = "name its complete declaration with --tables MODULE:VARIABLE"
+                output.note(f"table {label!r} is declared several times: {advice}")
+                refused.append(label)
+                continue
             try:
                 is_stored = in_client(db, _store_schema, table)
             except SchemaError as error:
