@@ -209,19 +209,27 @@ def test_an_empty_listing_names_the_keyspaces_that_have_tables(run, fill, monkey
 # --- mistakes ---------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("command", ["table store-schema", "table check", "doctor", "maintain --once"])
-@pytest.mark.parametrize("second", ["--tables blog", "--tables=blog"])
-def test_a_command_that_takes_one_module_does_not_ignore_another(run, fill, command, second):
-    fill("a")
-    done = run(*command.split(), "--tables", "other", *second.split())
+@pytest.mark.parametrize(
+    ("command", "option"),
+    [
+        ("table store-schema", "--tables"),
+        ("doctor", "--tables"),
+        ("maintain --once", "--backups"),
+        ("table load post posts.csv", "--null"),
+        ("cluster up", "--binaries"),
+        ("bench", "--operations"),
+    ],
+)
+def test_no_value_of_an_option_is_ignored(run, command, option):
+    done = run(*command.split(), option, "a", f"{option}=b")
     assert (done.code, done.out) == (2, "")
-    assert "takes --tables only once" in done.err
+    assert f"{option} may be given only once" in done.err
 
 
-def test_an_argument_that_reads_like_the_option_of_the_module_is_not_counted(run, fill):
-    fill("a")
-    done = run("table", "get", "--tables", "blog", "--", "--tables", "1")
-    assert "has no table '--tables'" in done.err
+def test_a_flag_and_the_url_may_be_repeated(run, url):
+    run("put", "greeting", "hello")
+    done = run("--url", "embedded://:memory:", "--json", "get", "greeting", "--url", url, "--json")
+    assert done.json()["value"] == "hello"
 
 
 @pytest.mark.parametrize(

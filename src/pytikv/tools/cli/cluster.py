@@ -10,11 +10,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
-from typer.core import TyperCommand
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import FAILED, Failure
-from pytikv.tools.cli.options import JsonOption, command
+from pytikv.tools.cli.options import CheckedCommand, JsonOption, command
 from pytikv.tools.cli.serve import ApiVersion
 
 if TYPE_CHECKING:
@@ -48,7 +47,7 @@ class ClusterFlags:
 # --- start and stop ---------------------------------------------------------------------------------------------------
 
 
-class BinariesCommand(TyperCommand):
+class BinariesCommand(CheckedCommand):
     """Reads `--binaries` without a folder as `--binaries auto`. Typer has no options with an optional value."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import importlib
-import itertools
 import warnings
 from collections.abc import Sequence
 from typing import Annotated, Any, Final
@@ -12,7 +11,7 @@ import typer
 
 from pytikv._version import __version__
 from pytikv.tools.cli import output
-from pytikv.tools.cli.failures import USAGE, CommandGroup, Failure, for_commands
+from pytikv.tools.cli.failures import CommandGroup, for_commands
 from pytikv.tools.cli.options import command_name, epilog_of, lay_out
 
 _PANELS: Final = {
@@ -67,7 +66,6 @@ class _Root(CommandGroup):
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
         """Find the command. Only the shell runs the user's lines, to which Python's form of a warning refers."""
         found = super().resolve_command(ctx, args)
-        _refuse_repeated_tables(self, args)
         if found[0] != "shell":
             ctx.with_resource(warnings.catch_warnings())
             warnings.showwarning = _show_warning
@@ -127,7 +125,7 @@ _SHARED: Final = {"--url": 2, "--tables": 2, "--json": 1}
 
 
 def in_usual_order(root: Any, words: Sequence[str]) -> list[str]:
-    """Return the words with the command first. An option that is given again after the command keeps precedence."""
+    """Return the words with the command first. A --url after the command keeps precedence."""
     command, rest = root, list(words)
     path: list[str] = []
     moved: list[str] = []
@@ -148,21 +146,6 @@ def in_usual_order(root: Any, words: Sequence[str]) -> list[str]:
     if _is_group(command) and not _has_option(command, "--url"):
         return [*path, *rest]
     return [*path, *moved, *rest]
-
-
-def _refuse_repeated_tables(root: Any, words: Sequence[str]) -> None:
-    """Raise Failure if the command would ignore all but the last --tables. The words must be in their usual order."""
-    command = root
-    for word in words:
-        if not _is_group(command) or word not in command.commands:
-            break
-        command = command.commands[word]
-    takes_one = any("--tables" in parameter.opts and not parameter.multiple for parameter in command.params)
-    options = itertools.takewhile(lambda word: word != "--", words)
-    count = sum(word.partition("=")[0] == "--tables" for word in options)
-    if takes_one and count > 1:
-        advice = "run it once for each module, or name a module that imports all the tables"
-        raise Failure(f"{command.name} takes --tables only once", advice=advice, code=USAGE)
 
 
 def _is_group(command: Any) -> bool:

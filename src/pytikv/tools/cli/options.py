@@ -6,6 +6,7 @@ one parameter, whose default is an instance. On the command line, the fields sta
 
 from __future__ import annotations
 
+import collections
 import copy
 import dataclasses
 import enum
@@ -19,7 +20,7 @@ from pathlib import Path
 from typing import Annotated, Any, Final, Literal, NamedTuple, get_args, get_origin, get_type_hints
 
 import typer
-from typer.core import TyperCommand
+from typer.core import TyperCommand, TyperGroup
 from typer.models import ArgumentInfo, ParameterInfo
 
 from pytikv.client.arguments import refuse_unix_time
@@ -124,6 +125,35 @@ def metrics_address(text: str) -> tuple[str, int]:
     return host.strip("[]") or "127.0.0.1", int(port)
 
 
+class CheckedCommand(TyperCommand):
+    """A command that refuses a repeated option, of whose values typer would keep only the last."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        _refuse_repeated_options(self, ctx, args)
+        return super().parse_args(ctx, args)
+
+
+class _CheckedGroup(TyperGroup):
+    """Like `CheckedCommand`, for a command with subcommands."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        _refuse_repeated_options(self, ctx, args)
+        return super().parse_args(ctx, args)
+
+
+def _refuse_repeated_options(command: Any, ctx: Any, args: list[str]) -> None:
+    # Tab completion parses the words too, and must not fail.
+    if ctx.resilient_parsing:
+        return
+    _, _, given = command.make_parser(ctx).parse_args(args=list(args))
+    for option, count in collections.Counter(given).items():
+        if count == 1 or option.multiple or option.is_flag:
+            continue
+        # A shell alias may set the URL before the command, and a call may override it.
+        if "--url" not in option.opts:
+            ctx.fail(f"{max(option.opts, key=len)} may be given only once")
+
+
 class Command(NamedTuple):
     """A function of the command line. Its docstring and the examples become its help.
 
@@ -132,7 +162,7 @@ class Command(NamedTuple):
 
     function: Callable[..., None]
     examples: Sequence[str]
-    cls: type[TyperCommand] | None = None
+    cls: type[CheckedCommand] = CheckedCommand
     panels: Mapping[str, Sequence[Command]] | None = None
     needs_subcommand: bool = False
 
@@ -155,7 +185,9 @@ class Command(NamedTuple):
         for heading, subcommands in self.panels.items():
             for subcommand in subcommands:
                 subcommand.add_to(parent, heading)
-        app.add_typer(parent, name=name, callback=function, help=text, epilog=epilog, rich_help_panel=panel)
+        app.add_typer(
+            parent, name=name, cls=_CheckedGroup, callback=function, help=text, epilog=epilog, rich_help_panel=panel
+        )
 
 
 def command(*examples: str, **fields: Any) -> Callable[[Callable[..., None]], Command]:

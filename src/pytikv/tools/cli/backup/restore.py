@@ -13,7 +13,6 @@ from pytikv.tools.cli import output
 from pytikv.tools.cli.backup.following import FollowFlags, following
 from pytikv.tools.cli.backup.runs import (
     IdentityOption,
-    RangeCommand,
     ScopeFlags,
     StartOverOption,
     ToOption,
@@ -42,7 +41,6 @@ GiveUpOption = Annotated[
     "pytikv restore /mnt/nightly --table user --as user_before",
     "pytikv restore /mnt/nightly --table user --replace",
     "pytikv restore s3://backups/shop/logs/week-52 --to 2026-12-25T14:30:00Z",
-    cls=RangeCommand,
 )
 def restore(
     source: Annotated[
@@ -177,7 +175,6 @@ def _show_losses(error: PartsLost, *, as_json: bool) -> None:
 @command(
     "pytikv copy embedded:///var/lib/app tikv://pd1:2379/shop",
     "pytikv copy tikv://old-pd:2379/shop tikv://new-pd:2379/shop --follow",
-    cls=RangeCommand,
 )
 def copy(
     from_url: Annotated[str, typer.Argument(help="The store to read.")],

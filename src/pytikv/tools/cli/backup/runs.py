@@ -15,7 +15,6 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 import typer
-from typer.core import TyperCommand
 
 from pytikv.errors import Outcome, TikvError
 from pytikv.files.escape import unescape
@@ -30,10 +29,6 @@ if TYPE_CHECKING:
 _LOG_EVERY_S: Final = 10.0
 _LISTED_TIME: Final = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2} [0-9]{2}:[0-9]{2}:[0-9]{2}")
 _DONE: Final = {"backup": "saved", "verify": "verified", "restore": "restored", "copy": "copied"}
-_ONCE: Final = {
-    **dict.fromkeys(("prefix", "start", "end"), "run the command for each range"),
-    "identity": "one file may hold several age identities",
-}
 
 SourceArgument = Annotated[str, typer.Argument(help="Folder of the backup: a path or a URL.")]
 PrefixOption = Annotated[str | None, typer.Option(metavar="PREFIX", help="Only the keys with this prefix (escaped).")]
@@ -85,18 +80,6 @@ class ScopeFlags(SaveScopeFlags):
         Literal["txn", "raw"] | None,
         typer.Option(help="Only transactional or only raw data. Needed to read a store with API v1."),
     ] = None
-
-
-class RangeCommand(TyperCommand):
-    """Refuses a second range or identity. Otherwise only the last one would count."""
-
-    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        _, _, given = self.make_parser(ctx).parse_args(args=list(args))
-        names = [parameter.name for parameter in given]
-        for name, advice in _ONCE.items():
-            if names.count(name) > 1:
-                ctx.fail(f"--{name} may be given only once: {advice}")
-        return super().parse_args(ctx, args)
 
 
 def _key(text: str | None) -> bytes | None:

@@ -11,7 +11,6 @@ from pytikv.tools.cli import output
 from pytikv.tools.cli.backup.following import LogFlags, following
 from pytikv.tools.cli.backup.runs import (
     IdentityOption,
-    RangeCommand,
     SaveScopeFlags,
     ScopeFlags,
     StartOverOption,
@@ -30,7 +29,6 @@ from pytikv.tools.cli.workers import WorkerFlags
     "pytikv backup /mnt/nightly --kind txn",
     "pytikv backup before-the-delete --at 5m",
     "pytikv backup s3://backups/shop/logs/week-52 --follow",
-    cls=RangeCommand,
 )
 def backup(
     destination: Annotated[str, typer.Argument(help="New or empty folder: a path, or a URL such as s3://BUCKET/NAME.")],
@@ -68,7 +66,6 @@ def backup(
     "pytikv verify /mnt/nightly",
     "pytikv verify /mnt/nightly --against embedded:///var/lib/drill",
     "pytikv verify tikv://old-pd:2379/shop --against tikv://new-pd:2379/shop",
-    cls=RangeCommand,
 )
 def verify(
     source: Annotated[str, typer.Argument(help="Folder of the backup, or the URL of a copy's source.")],
