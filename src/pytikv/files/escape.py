@@ -44,5 +44,10 @@ def unescape(text: str) -> bytes:
     return _ESCAPE.sub(_byte, data) if "\\" in text else data
 
 
+def has_escapes(text: str) -> bool:
+    """Return True if `unescape` would replace a part of `text`."""
+    return "\\" in text and _ESCAPE.search(text.encode("utf-8", "surrogateescape")) is not None
+
+
 def _byte(match: re.Match[bytes]) -> bytes:
     return bytes([int(match[1], 16)]) if match[1] else b"\\"

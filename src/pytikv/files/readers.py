@@ -49,6 +49,7 @@ from pytikv.files.csv_rows import (
     too_long,
     with_bad_rows,
 )
+from pytikv.files.escape import has_escapes
 from pytikv.files.formulas import unescape_formulas
 from pytikv.files.json_values import compact_json, json_text, plain_member, read_json
 from pytikv.files.opening import Source, guess_format, open_source
@@ -201,6 +202,21 @@ def _check_encoding(cell: object, source: PairOptions) -> None:
         raise ValueError(f"the row was exported with --encoding {cell}: pass that option here too")
 
 
+def _may_have_escapes(columns: Collection[str], source: PairOptions) -> bool:
+    """Return True if a file has only the columns of an export, but would by default be read as ``text``."""
+    is_text_assumed = source.encoding is None and source.text_encoding == "text" and not source.whole_row
+    return is_text_assumed and _is_export(columns) and {*columns} <= {"key", "value", EXPIRES}
+
+
+def _refuse_escapes(cells: Iterable[object]) -> None:
+    """Raise ValueError if a cell has other bytes in the encoding ``escaped`` than in ``text``."""
+    if any(isinstance(cell, str) and has_escapes(cell) for cell in cells):
+        raise ValueError(
+            "the row has a backslash escape: pass --encoding escaped if pytikv has exported the file, or else "
+            "--encoding text"
+        )
+
+
 def _empty_cells(source: PairOptions, note: Note) -> EmptyKeyCells:
     columns = spec_columns(source.key)
     return EmptyKeyCells([] if columns == [source.key] else columns, note)  # the store refuses an empty key
@@ -309,6 +325,7 @@ def _csv_rows(
     special = {name: at for at, name in enumerate(head.columns)} if _is_export(head.columns) else {}
     expires_at = special.get(EXPIRES) if source.with_expiry else None
     encoding_at = special.get(ENCODED_AS)
+    may_have_escapes = _may_have_escapes(head.columns, source)
     chunks = itertools.chain(check_rows_above_header(head, note), chunks)
     in_key = [head.columns.index(name) for name in spec_columns(source.key)]
 
@@ -325,6 +342,8 @@ def _csv_rows(
                 try:
                     if encoding_at is not None:
                         _check_encoding(cells[encoding_at], source)
+                    if may_have_escapes:
+                        _refuse_escapes(cells)
                     expires = 0 if expires_at is None or cells[expires_at] == null else _expiry(cells[expires_at])
                     yield Row(line, decode(key_of(cells)), decode(value_of(cells)), expires)
                 except ValueError as error:
@@ -355,6 +374,8 @@ def _json_rows(text: TextIO, source: PairOptions, note: Note) -> Iterator[Row | 
                     empty.found(name, line)
             special = row if _is_export(row) else {}
             _check_encoding(special.get(ENCODED_AS), source)
+            if _may_have_escapes(special, source):
+                _refuse_escapes(special.values())
             expires = _expiry(special.get(EXPIRES)) if source.with_expiry else 0
             key = decode(key_of(row))
             yield Row(line, key, decode(compact_json(record) if source.whole_row else value_of(row)), expires)

@@ -54,6 +54,27 @@ def test_export_and_import_again(run: Run, tmp_path: Path, name: str) -> None:
     assert done.out == ""
 
 
+@pytest.mark.parametrize("name", ["out.csv", "out.jsonl"])
+@pytest.mark.parametrize("value", ["plain", "-5", "+4712-34", r"\xff", r"C:\\temp", r"a\x0ab"])
+def test_an_import_under_new_keys_does_not_store_the_escapes_of_an_export(run, tmp_path, name, value):
+    target = str(tmp_path / name)
+    run("put", "a", "--", value)
+    run("export", target)
+    done = run("import", target, "--key", "new_{key}")
+    if "\\" in (tmp_path / name).read_text():
+        assert (done.code, run("get", "new_a").code) == (1, 1)
+        assert "--encoding escaped" in done.err
+        assert run("import", target, "--key", "new_{key}", "--encoding", "escaped").code == 0
+    assert run("get", "new_a").out == run("get", "a").out
+
+
+@pytest.mark.parametrize(("header", "words"), [("key,value", ["--encoding", "text"]), ("key,path", [])])
+def test_backslashes_of_other_programs_stay(run, tmp_path, header, words):
+    (tmp_path / "in.csv").write_text(header + "\na,C:\\x64\n")
+    run("import", str(tmp_path / "in.csv"), "--key", "new_{key}", "--value", header[4:], *words)
+    assert run("get", "new_a", "--raw").raw == rb"C:\x64"
+
+
 def test_export_to_standard_output(run: Run) -> None:
     run("put", "a", "1")
     done = run("export", "-")
