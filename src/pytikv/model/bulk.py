@@ -219,6 +219,8 @@ def load(
         WorkerFailed: A worker has died.
         ConfigError: The format needs an extra that is not installed. An unreadable file raises OSError.
     """
+    if isinstance(columns, (set, frozenset)):
+        raise WrongType("columns must be a tuple in the order of the file, and a set has no order")
     reading = FileOptions(format, delimiter, columns, null, encoding, decimal, date_format, time_zone, sheet, escapes)
     reading = reading if spreadsheet else reading._replace(spreadsheet=False)
     options = LoadOptions(drop_columns, reset_fields, keep_last, defer_fields, max_errors, max_bytes, concurrency, null)

@@ -74,6 +74,12 @@ def test_rows_before_damaged_input_are_kept(driver: Any) -> None:
     assert (report.rows, report.acknowledged, report.is_complete) == (300, 300, False)
 
 
+def test_the_columns_of_a_file_without_a_header_need_an_order(db, tmp_path):
+    (tmp_path / "in.csv").write_text("X,1,2013-02-03,JFK,T1\n")
+    with pytest.raises(pytikv.WrongType, match="a set has no order"):
+        load(db, flights, tmp_path / "in.csv", columns={"carrier", "number", "day", "origin", "ticket"})
+
+
 def test_mappings_are_converted_by_the_class(db: Any) -> None:
     rows = [{"carrier": "X", "number": 1, "day": "2013-02-03", "origin": "JFK", "ticket": "T1", "more": 5}]
     assert load(db, flights, rows, drop_columns=["more"]).rows == 1

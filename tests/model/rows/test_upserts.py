@@ -49,6 +49,8 @@ def test_a_record_is_inserted_or_its_row_is_changed(driver):
     assert do(visits.upsert(db, Visit(None, "/", 9), by="path", update=[])) == named == do(visits.get(db, 1))
     with pytest.raises(pytikv.InvalidArgument, match="by= needs update="):
         visits.upsert(db, Visit(77, "/", 9), by="path")
+    with pytest.raises(pytikv.WrongType, match="by= takes the names of fields"):
+        visits.upsert(db, Visit(77, "/other", 9), by={"path": "/"}, update=["n"])
     whole = do(visits.upsert(db, Visit(1, "/", 9)))
     assert (whole.id, whole.n, whole.note, whole.revision) == (1, 9, "", 4)
     # The updates have taken no ids.

@@ -80,6 +80,8 @@ class TableUpdates(Generic[R]):
                 "upsert with by= needs update=, or the record's defaults would replace stored values: list the fields "
                 "to change, as in update=['name'], or pass update=[] to leave an existing row as it is"
             )
+        if isinstance(by, Mapping):
+            raise WrongType("by= takes the names of fields, not a dict: the row is found by the values of the record")
         if isinstance(by, (str, Column)):
             by = (by,)
         fields = rows.schema.key_fields if by is None else list(map(name_of, listed("by", by)))
