@@ -58,8 +58,13 @@ def with_asyncio(conflicts, attempts=3):
 TWINS = pytest.mark.parametrize("run", [blocking, with_asyncio])
 
 
+def name_of(span):
+    """Return the name of a span without its table or keyspace. On real TiKV, each test has a keyspace."""
+    return span.name.partition(" ")[0]
+
+
 def named(exporter, name):
-    return [span for span in exporter.get_finished_spans() if span.name == name]
+    return [span for span in exporter.get_finished_spans() if name_of(span) == name]
 
 
 def children(exporter, parent):
@@ -69,7 +74,7 @@ def children(exporter, parent):
 
 def failed(exporter):
     spans = exporter.get_finished_spans()
-    return [span.name for span in spans if not span.status.is_ok or "error.type" in span.attributes]
+    return [name_of(span) for span in spans if not span.status.is_ok or "error.type" in span.attributes]
 
 
 def conflicts_of(span):
@@ -83,12 +88,12 @@ def test_a_run_is_one_span_with_a_child_for_each_attempt(provider, exporter, run
         assert trace.get_current_span() is request
     (whole,) = children(exporter, request)
     assert (whole.name, whole.attributes["tikv.attempts"]) == ("txn_run", 3)
-    attempts = [span for span in children(exporter, whole) if span.name != "txn_turn"]
-    assert [(span.name, span.attributes["tikv.attempt"]) for span in attempts] == [
+    attempts = [span for span in children(exporter, whole) if name_of(span) != "txn_turn"]
+    assert [(name_of(span), span.attributes["tikv.attempt"]) for span in attempts] == [
         ("txn_attempt", n) for n in (1, 2, 3)
     ]
     assert [conflicts_of(span) for span in attempts] == [["WriteConflict"], ["WriteConflict"], []]
-    assert [span.name for span in children(exporter, attempts[2])] == ["txn_begin", "txn_commit"]
+    assert [name_of(span) for span in children(exporter, attempts[2])] == ["txn_begin", "txn_commit"]
     assert failed(exporter) == []
 
 
@@ -132,7 +137,7 @@ def test_the_spans_of_the_function_are_inside_its_attempt(provider, exporter, db
     (whole,), (attempt,), (price,) = (named(exporter, name) for name in ("txn_run", "txn_attempt", "price"))
     assert whole.parent.span_id == int("cd" * 8, 16)
     assert price in children(exporter, attempt)
-    assert [span.name for span in children(exporter, price)] == ["txn_get"]
+    assert [name_of(span) for span in children(exporter, price)] == ["txn_get"]
 
 
 def test_a_run_inside_a_table_operation_contains_its_calls(exporter, db):
@@ -140,11 +145,11 @@ def test_a_run_inside_a_table_operation_contains_its_calls(exporter, db):
     stock.put(db, Stock(1, 5))
     exporter.clear()
     stock.check(db)
-    (check,) = named(exporter, "table_check traced_stock")
+    (check,) = named(exporter, "table_check")
     runs, attempts = named(exporter, "txn_run"), named(exporter, "txn_attempt")
     assert runs
     assert all(span in children(exporter, check) for span in runs)
-    assert all("txn_begin" in [span.name for span in children(exporter, attempt)] for attempt in attempts)
+    assert all("txn_begin" in [name_of(span) for span in children(exporter, attempt)] for attempt in attempts)
 
 
 @pytest.mark.long(after=1)
@@ -182,7 +187,9 @@ def test_successful_requests_under_contention_have_no_failed_span(new_place, exp
 def test_a_dropped_run_leaves_no_spans(db):
     class AllButRuns(Sampler):
         def should_sample(self, parent_context, trace_id, name, *args, **options):
-            return SamplingResult(Decision.DROP) if name == "txn_run" else ALWAYS_ON.should_sample(None, trace_id, name)
+            if name.startswith("txn_run"):
+                return SamplingResult(Decision.DROP)
+            return ALWAYS_ON.should_sample(None, trace_id, name)
 
         def get_description(self):
             return "all but runs"
@@ -245,6 +252,16 @@ def test_table_calls_that_succeed_have_no_failed_span(exporter, db):
         stock.put(db, Stock(0, left))
         stock.put_many(db, [Stock(key, left) for key in range(50)])
     stock.delete(db, 1)
+    assert failed(exporter) == []
+
+
+@pytest.mark.own_server("it selects the version of the server")
+@pytest.mark.tikv("8.5")
+def test_a_request_that_an_older_server_lacks_has_no_failed_span(exporter, new_place):
+    with new_place("served v2").connect() as db:
+        db.gc_state()
+    (probe,) = named(exporter, "pdpb.PD/GetGCState")
+    assert probe.attributes["rpc.response.status_code"] == "UNIMPLEMENTED"
     assert failed(exporter) == []
 
 

@@ -242,6 +242,9 @@ class Tracing(Sink):
         # A wait usually ends with a conflict. The span of the call tells whether an error is retried or raised.
         if step.kind == "lock_wait" and _is_in_retry_loop(record):
             attributes.pop("error.type", None)
+        # This is how the client finds out what an older server lacks. Without a fallback, the span of the call fails.
+        if step.kind == "rpc" and step.status == "UNIMPLEMENTED":
+            del attributes["error.type"]
         child = self._tracer.start_span(
             step_name(step), open_span.context, _SPANS[step.kind], attributes, start_time=began
         )
