@@ -252,8 +252,8 @@ def test_protobuf_messages(db: Any, tmp_path: Path) -> None:
 
 
 @pytest.mark.long(on_tikv=True)
-def test_regions_are_split_before_the_load(server_url: str) -> None:
-    with pytikv.TransactionClient.connect(server_url) as db:
+def test_regions_are_split_before_the_load(new_place) -> None:
+    with new_place("served v1", unsplit=True).connect() as db:
         before = len(pieces(db))
         assert load(db, flights, made(300), split=4, max_bytes=10_500).rows == 300
         assert len(pieces(db)) >= before + 12

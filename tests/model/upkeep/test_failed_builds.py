@@ -87,7 +87,8 @@ def test_a_key_that_only_the_store_refuses(db, is_unique):
     with pytest.raises(InvalidArgument, match="too long for the store"):
         new.build_index(db, "code")
     old.update(db, 0, code="y" * 10_000)
-    new.update(db, 0, code="short")
+    corrector = old if is_unique else new
+    corrector.update(db, 0, code="short")
     new.delete(db, 1)
     assert new.build_index(db, "code").rows == 1
 
