@@ -75,6 +75,11 @@ def test_backslashes_of_other_programs_stay(run, tmp_path, header, words):
     assert run("get", "new_a", "--raw").raw == rb"C:\x64"
 
 
+def test_the_note_about_a_removed_apostrophe_names_the_flag(run, tmp_path):
+    (tmp_path / "in.csv").write_text("key,value\na,'=x\n")
+    assert "add --no-spreadsheet" in run("import", str(tmp_path / "in.csv"), "--encoding", "text").err
+
+
 def test_export_to_standard_output(run: Run) -> None:
     run("put", "a", "1")
     done = run("export", "-")

@@ -310,7 +310,7 @@ def check_index_list(table: str, option: str, specs: object) -> None:
 
     A tuple of fields could mean one composite index or several indexes, and a dict would lose its values.
     """
-    if isinstance(specs, Mapping):
+    if isinstance(specs, Mapping) and specs:
         raise SchemaError(
             f"table {table!r}: {option}= must be a list, not a dict. Write {option}=[('a', 'b')] for one index over "
             f"two fields, or {option}=[Index('a', 'b', name='by_a')] to name it"

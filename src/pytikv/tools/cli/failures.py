@@ -67,6 +67,7 @@ _IN_PYTHON: tuple[tuple[str, str], ...] = (
     (r"pass keep_last=True in place of executor", "add --keep-last in place of --processes or --dask"),
     (r"leave out keep_last or executor", "leave out --keep-last, or --processes and --dask"),
     (r"leave out executor", "leave out --processes and --dask"),
+    (r"pass spreadsheet=False", "add --no-spreadsheet"),
     (r"pass keep_last=True", "add --keep-last"),
     (r"pass drop_columns=True", "add --drop-unknown-columns"),
     (r"pass (drop|reset)_(column|field)s=\[(.*)\]", r"add --\1-\2 for each of \3"),
