@@ -39,7 +39,7 @@ class ServerProcess:
     def __init__(self, path: str | None = None, *arguments: str, api_version: int | str = "1") -> None:
         self._path = path
         self._arguments = [*arguments, "--api-version", str(api_version)]
-        self._addresses = ["--pd-addr", "127.0.0.1:0", "--addr", "127.0.0.1:0"]
+        self._addresses = {"--pd-addr": "127.0.0.1:0", "--addr": "127.0.0.1:0"}
         self._api_version = str(api_version)
         self._process: subprocess.Popen[bytes] | None = None
         self._guard: Guard | None = None
@@ -81,7 +81,9 @@ class ServerProcess:
     def start(self) -> None:
         """Start the process and wait until it is ready. Raises RuntimeError with the end of the log."""
         where = [self._path] if self._path is not None else []
-        command = [*own_command(), "serve", *where, *self._addresses, *self._arguments]
+        given = {word.partition("=")[0] for word in self._arguments}
+        addresses = [f"{option}={address}" for option, address in self._addresses.items() if option not in given]
+        command = [*own_command(), "serve", *where, *addresses, *self._arguments]
         self._guard = self._guard or Guard()
         self._process = self._guard.start(command, subprocess.PIPE, self._log)
         line = self._first_line(self._process)
@@ -91,7 +93,7 @@ class ServerProcess:
             self.close()
             raise RuntimeError(f"the server did not start; its first output was {line!r}, its log ends with: {tail}")
         self.url = line.split()[1]
-        self._addresses[1] = self.pd_address
+        self._addresses["--pd-addr"] = self.pd_address
 
     def _first_line(self, process: subprocess.Popen[bytes]) -> str:
         assert process.stdout is not None
@@ -158,7 +160,7 @@ class ServerProcess:
         else:
             self.stop()
         if pd_address is not None:
-            self._addresses[1] = pd_address
+            self._addresses["--pd-addr"] = pd_address
         self.start()
 
     def close(self) -> None:
