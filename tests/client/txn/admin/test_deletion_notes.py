@@ -88,7 +88,7 @@ def test_a_delete_of_the_last_keys_spares_the_records_of_other_keys(filled, call
     assert dict(filled.snapshot().batch_get([*reserved, b"m", b"z", b"\xff" * 9])) == {**reserved, b"m": b"2"}
 
 
-@pytest.mark.parametrize("start", [b"", RESERVED_PREFIX])
+@pytest.mark.parametrize("start", [b"", b"\x00", RESERVED_PREFIX])
 def test_a_delete_of_all_keys_or_of_the_reserved_ones_removes_markers(db, start):
     db.run(lambda txn: txn.put(RESERVED_PREFIX + b"marker", b"{}"))
     db.delete_range(start, ABOVE_ALL)

@@ -96,7 +96,7 @@ class Administration(BlockingBase[CoreT]):
         The call bypasses transactions, so snapshots lose the data too. The removal is not atomic: after an error, a
         part of the range may be removed. Running backups, copies, exports and watches of these keys fail, and a backup
         or copy with `--follow` ends permanently. To delete a range as part of a transaction, use the transaction's
-        `delete_range`.
+        `delete_range`. To empty a table, use `truncate`, which also resets the table's unfinished jobs.
         """
         self._rt.run(self._core.delete_range(start, end, on_progress=on_progress))
 

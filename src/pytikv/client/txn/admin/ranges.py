@@ -38,6 +38,7 @@ from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
 DESTROY_TIMEOUT_S: Final = 300.0
 """The call waits while the stores remove files."""
+_FIRST_KEY: Final = b"\x00"
 
 
 def _wire_range(backend: TxnBackend, start: bytes, end: bytes) -> tuple[bytes, bytes]:
@@ -50,7 +51,7 @@ def _wire_range(backend: TxnBackend, start: bytes, end: bytes) -> tuple[bytes, b
 def _spared_prefix(start: bytes) -> bytes:
     """Return the prefix of the reserved keys that a delete of user keys from `start` on must leave."""
     # Reserved keys sort last, but describe restores, followers and jobs anywhere, also before `start`.
-    if start and start < RESERVED_PREFIX:
+    if _FIRST_KEY < start < RESERVED_PREFIX:
         return RESERVED_PREFIX
     return DELETION_NOTE_PREFIX
 
