@@ -140,8 +140,14 @@ def module_and_tables(spec: str | None) -> tuple[ModuleType, list[Table[Any]]]:
 
 
 def find_table(spec: str | None, name: str) -> Table[Any]:
-    """Return one table of a module. Raises Failure."""
-    return choose_table(find_tables(spec), spec, name)
+    """Return one table of a module for a command that writes. Raises Failure."""
+    tables = declarations(spec)
+    found = choose_table(by_name(tables), spec, name)
+    # The first write stores the schema of its class, so the wrong class could lock the application out.
+    if any(table.schema.place == found.schema.place for table in overridden(tables)):
+        problem = f"{spec or 'the project'} declares table {name!r} several times"
+        raise Failure(problem, advice="choose one with --tables MODULE:VARIABLE", code=USAGE)
+    return found
 
 
 def choose_table(tables: Mapping[str, Table[Any]], spec: str | None, name: str) -> Table[Any]:
@@ -196,7 +202,7 @@ def _readable(spec: str | None, name: str, client: Callable[[], TransactionClien
             code=USAGE,
         )
     if spec:
-        return find_table(spec, name)
+        return choose_table(find_tables(spec), spec, name)
     from pytikv.model import Table
 
     db = client()
