@@ -75,12 +75,17 @@ def test_a_table_with_two_declarations_gets_no_schema(db_0_6, with_module):
     assert with_module("table", "store-schema").out == "grouped: schema stored\n"
 
 
-def test_a_table_with_two_declarations_is_read_but_not_written(db_0_6, with_module):
+@pytest.mark.parametrize("words", ["delete grouped 1", "check grouped --repair", "check --repair"])
+def test_a_table_with_two_declarations_is_not_written(db_0_6, with_module, words):
     before = pairs(db_0_6)
-    done = with_module("table", "delete", "grouped", "1", more="script = old.grouped()")
+    done = with_module("table", *words.split(), more="script = old.grouped()")
     assert (done.code, pairs(db_0_6)) == (2, before)
     assert "declares table 'grouped' several times" in done.err
-    assert with_module("table", "get", "grouped", "1", more="script = old.grouped()").code == 0
+
+
+@pytest.mark.parametrize("words", ["get grouped 1", "check grouped", "check"])
+def test_a_table_with_two_declarations_is_read(db_0_6, with_module, words):
+    assert with_module("table", *words.split(), more="script = old.grouped()").code == 0
 
 
 def test_doctor_advises_no_build_for_a_table_that_needs_a_migration(db_0_6, with_module):

@@ -15,7 +15,7 @@ from pytikv.tools.cli.failures import FAILED, INTERRUPTED, USAGE, Failure, fail,
 from pytikv.tools.cli.file_options import FORMAT, CsvFlags, InputFlags, delimiter_of, print_loaded, tell_of_formulas
 from pytikv.tools.cli.options import check_at, command
 from pytikv.tools.cli.session import transaction_client
-from pytikv.tools.cli.table.modules import NameArgument, ReadFlags, TableFlags, find_table, find_tables
+from pytikv.tools.cli.table.modules import NameArgument, ReadFlags, TableFlags, declarations, find_table
 from pytikv.tools.cli.workers import WorkerFlags
 
 if TYPE_CHECKING:
@@ -142,7 +142,7 @@ def load(
     with (
         fewer_collections(),
         transaction_client(flags.url) as db,
-        workers.executor(functools.partial(find_tables, flags.tables)) as executor,
+        workers.executor(functools.partial(declarations, flags.tables)) as executor,
         output.task(f"load {name}", known=file != "-") as update,
     ):
         written, is_resumable = 0, reading.resume is not None or executor is not None
@@ -196,7 +196,7 @@ def _note_interruption(written: int, is_resumable: bool) -> None:
 
 def _executor(workers: WorkerFlags, flags: TableFlags) -> AbstractContextManager[Executor | None]:
     """Provide the executor. New processes import the tables as the command has."""
-    return workers.executor(functools.partial(find_tables, flags.tables) if flags.tables else None)
+    return workers.executor(functools.partial(declarations, flags.tables) if flags.tables else None)
 
 
 def _finish(report: LoadReport, *, resumable: bool, as_json: bool) -> None:

@@ -82,11 +82,7 @@ class ReadFlags(TableFlags):
 
 def find_tables(spec: str | None) -> dict[str, Table[Any]]:
     """Return the tables of a module, or else of the project, like `by_name`. Raises Failure."""
-    tables = declarations(spec)
-    # The services of a project may have different classes for one table, and the result depends on the class.
-    if not spec and (ambiguous := overridden(tables)):
-        raise Failure(f"the project declares table {ambiguous[0].name!r} several times", advice=_ADVICE, code=USAGE)
-    return by_name(tables)
+    return select_tables(spec, None, for_writing=False)
 
 
 def declarations(spec: str | None) -> list[Table[Any]]:
@@ -141,13 +137,24 @@ def module_and_tables(spec: str | None) -> tuple[ModuleType, list[Table[Any]]]:
 
 def find_table(spec: str | None, name: str) -> Table[Any]:
     """Return one table of a module for a command that writes. Raises Failure."""
-    tables = declarations(spec)
-    found = choose_table(by_name(tables), spec, name)
-    # The first write stores the schema of its class, so the wrong class could lock the application out.
-    if any(table.schema.place == found.schema.place for table in overridden(tables)):
-        problem = f"{spec or 'the project'} declares table {name!r} several times"
-        raise Failure(problem, advice="choose one with --tables MODULE:VARIABLE", code=USAGE)
-    return found
+    return select_tables(spec, name, for_writing=True)[name]
+
+
+def select_tables(spec: str | None, name: str | None, *, for_writing: bool) -> dict[str, Table[Any]]:
+    """Return the table `name` of a module, or else all its tables, like `by_name`. Raises Failure."""
+    declared = declarations(spec)
+    chosen = by_name(declared)
+    if name is not None:
+        chosen = {name: choose_table(chosen, spec, name)}
+    # The first write stores the schema of its class, so the wrong class could lock the application out. The services
+    # of a project may also read different fields.
+    if for_writing or not spec:
+        ambiguous = {table.schema.place for table in overridden(declared)}
+        for label, table in chosen.items():
+            if table.schema.place in ambiguous:
+                problem = f"{spec or 'the project'} declares table {label!r} several times"
+                raise Failure(problem, advice="choose one with --tables MODULE:VARIABLE", code=USAGE)
+    return chosen
 
 
 def choose_table(tables: Mapping[str, Table[Any]], spec: str | None, name: str) -> Table[Any]:
@@ -202,7 +209,7 @@ def _readable(spec: str | None, name: str, client: Callable[[], TransactionClien
             code=USAGE,
         )
     if spec:
-        return choose_table(find_tables(spec), spec, name)
+        return select_tables(spec, name, for_writing=False)[name]
     from pytikv.model import Table
 
     db = client()

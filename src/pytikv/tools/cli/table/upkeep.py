@@ -29,6 +29,7 @@ from pytikv.tools.cli.table.modules import (
     overridden,
     readable_table,
     reflected_tables,
+    select_tables,
 )
 from pytikv.tools.cli.workers import WorkerFlags
 
@@ -53,7 +54,7 @@ class PaceFlags:
 @contextlib.contextmanager
 def job_options(pace: PaceFlags, workers: WorkerFlags, flags: TableFlags) -> Iterator[dict[str, Any]]:
     """Provide the arguments of a table's job. New processes import the tables as the command has."""
-    with workers.executor(functools.partial(find_tables, flags.tables)) as executor:
+    with workers.executor(functools.partial(declarations, flags.tables)) as executor:
         yield {**vars(pace), "executor": executor}
 
 
@@ -78,7 +79,7 @@ def check(
     """
     if after and name is None:
         raise Failure("--after needs a table", code=USAGE)
-    chosen = find_tables(flags.tables) if name is None else {name: find_table(flags.tables, name)}
+    chosen = select_tables(flags.tables, name, for_writing=repair)
     reports: dict[str, CheckReport] = {}
     with flags.connect() as db, job_options(pace, workers, flags) as options:
         options |= {"repair": repair, "after": _position(after), "name": job}
