@@ -120,7 +120,7 @@ class Run:
         self.has_spilled, self.commit_bytes = False, limit
         self.inbox, self.batch = Inbox(10, lambda: None, ordered=ordered), None
         plan = types.SimpleNamespace(
-            start_key=START, end_key=END, prefix_bytes=0, ordered=ordered, skip_source=None, hidden_prefix=b""
+            start_key=START, end_key=END, prefix_bytes=0, ordered=ordered, skip_source=None, is_log=False
         )
         self.delivery, self.borders, self.sheds = Delivery(plan, 10), [], 0
 

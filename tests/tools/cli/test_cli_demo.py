@@ -123,20 +123,7 @@ def test_demo_with_metrics_and_traffic(run: Run, monkeypatch: pytest.MonkeyPatch
 
     monkeypatch.setattr(metrics, "serve", serve_and_remember)
     monkeypatch.setattr(Traffic, "run", scrape_afterwards)
-    words = (
-        "demo",
-        "--rows",
-        "20",
-        "--buyers",
-        "2",
-        "--seats",
-        "4",
-        "--serve-metrics",
-        "0",
-        "--keep",
-        "0.5",
-        "--json",
-    )
+    words = ("demo", "--rows", "20", "--buyers", "2", "--seats", "4", "--json")
     try:
         done = run(*words, "--serve-metrics", "0", "--keep", "0.5")
     finally:
