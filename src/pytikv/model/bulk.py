@@ -219,8 +219,6 @@ def load(
         WorkerFailed: A worker has died.
         ConfigError: The format needs an extra that is not installed. An unreadable file raises OSError.
     """
-    if isinstance(columns, (set, frozenset)):
-        raise WrongType("columns must be a tuple in the order of the file, and a set has no order")
     reading = FileOptions(format, delimiter, columns, null, encoding, decimal, date_format, time_zone, sheet, escapes)
     reading = reading if spreadsheet else reading._replace(spreadsheet=False)
     options = LoadOptions(drop_columns, reset_fields, keep_last, defer_fields, max_errors, max_bytes, concurrency, null)
@@ -246,6 +244,8 @@ def _load(
 ) -> Any:
     _check_arguments(db, table, rows, options.max_errors, control.split)
     check_rate(control.rate, "rows")
+    if isinstance(reading.columns, (set, frozenset)):
+        raise WrongType("columns must be a tuple in the order of the file, and a set has no order")
     report = LoadReport()
     shared = LoadContext(core_of(db), table, _checked(options), report, functools.partial(warn_of, report, table.name))
     if control.executor is not None:
