@@ -38,8 +38,6 @@ class Peer:
     """The kinds of locks from `transactions.py` that it can handle."""
     leaves: tuple[str, ...] = ()
     """The kinds of locks that it leaves."""
-    in_cluster: bool = False
-    """Whether it also runs against a cluster whose leaders move and whose regions split."""
 
 
 def tool(name: str) -> str:
@@ -114,12 +112,12 @@ _TWO_PHASES = ("prewrite", "committed")
 PEERS = [
     Peer("tikv-python", _python("tikv_python.py", "tikv"), {"v1": [], "v1ttl": ["-ttl"]}),
     Peer("tikv-client", _python("tikv_client_rust.py", "tikv_client"), {"v1": []}),
-    Peer("client-go", _CLIENT_GO, {"v1": [], "v1ttl": ["-ttl"], "v2": ["-api-version", "2", "-ttl"]}, in_cluster=True),
+    Peer("client-go", _CLIENT_GO, {"v1": [], "v1ttl": ["-ttl"], "v2": ["-api-version", "2", "-ttl"], "cluster": []}),
     Peer("pd/client", _PD_CLIENT, {"v1": []}, "pd"),
     Peer("pd/client, router", _PD_CLIENT, {"v1": ["-router"]}, "pd"),
     Peer("pd/client, keyspace", _PD_CLIENT, {"v2": ["-keyspace", "DEFAULT"]}, "pd"),
-    Peer("client-java", _java, {"v1": [], "v1ttl": ["-ttl"], "v2": ["-api-version", "2", "-ttl"]}, in_cluster=True),
-    Peer("client-rust", _rust, {"v1": [], "v1ttl": ["-ttl"], "v2": ["-keyspace", "DEFAULT", "-ttl"]}, in_cluster=True),
+    Peer("client-java", _java, {"v1": [], "v1ttl": ["-ttl"], "v2": ["-api-version", "2", "-ttl"], "cluster": []}),
+    Peer("client-rust", _rust, {"v1": [], "v1ttl": ["-ttl"], "v2": ["-keyspace", "DEFAULT", "-ttl"], "cluster": []}),
     _TXN(
         "tikv-client, txn",
         _python("tikv_client_txn.py", "tikv_client"),
@@ -128,14 +126,16 @@ PEERS = [
         leaves=("held",),
     ),
     _TXN(
-        "client-go, txn", _CLIENT_GO, {"v1": ["-txn"]}, leaves=(*_TWO_PHASES, "async", "pessimistic"), in_cluster=True
+        "client-go, txn",
+        _CLIENT_GO,
+        {"v1": ["-txn"], "cluster": ["-txn"]},
+        leaves=(*_TWO_PHASES, "async", "pessimistic"),
     ),
-    _TXN("client-java, txn", _java, {"v1": ["-txn"]}, meets=_TWO_PHASES, leaves=_TWO_PHASES, in_cluster=True),
+    _TXN("client-java, txn", _java, {"v1": ["-txn"], "cluster": ["-txn"]}, meets=_TWO_PHASES, leaves=_TWO_PHASES),
     _TXN(
         "client-rust, txn",
         _rust,
-        {"v1": ["-txn"], "v2": ["-txn", "-keyspace", "DEFAULT"]},
+        {"v1": ["-txn"], "v2": ["-txn", "-keyspace", "DEFAULT"], "cluster": ["-txn", "-no-gc"]},
         leaves=(*_TWO_PHASES, "async", "held"),
-        in_cluster=True,
     ),
 ]

@@ -82,7 +82,7 @@ def run_peer(peer: Peer, command: list[str], mode: str, address: str, cluster: M
     """Run one peer in one mode. `cluster` moves its regions while the program runs."""
     result, started = Result(peer.name, mode), time.monotonic()
     prefix = f"interop_{peer.name.replace('/', '_').replace(', ', '_')}_"
-    command = [*command, "-pd", address, *peer.modes["v1" if mode == CLUSTER else mode]]
+    command = [*command, "-pd", address, *peer.modes[mode]]
     moving = (
         contextlib.nullcontext
         if cluster is None
@@ -206,7 +206,7 @@ def main() -> int:
                     results += [_guarded(peer, commands[peer.name], mode, address) for peer in ready]
     if CLUSTER in arguments.modes:
         for suite in ("raw", "txn"):
-            ready = [p for p in wanted if p.name in commands and "v1" in p.modes and p.suite == suite and p.in_cluster]
+            ready = [p for p in wanted if p.name in commands and CLUSTER in p.modes and p.suite == suite]
             if ready:
                 with moving_cluster() as cluster:
                     for peer in ready:

@@ -26,6 +26,7 @@ struct Arguments {
     prefix: String,
     ttl: bool,
     txn: bool,
+    gc: bool,
     keyspace: Option<String>,
     timeout: Duration,
 }
@@ -36,6 +37,7 @@ fn arguments() -> Result<Arguments, String> {
         prefix: "interop_".into(),
         ttl: false,
         txn: false,
+        gc: true,
         keyspace: None,
         timeout: Duration::from_secs(600),
     };
@@ -52,6 +54,7 @@ fn arguments() -> Result<Arguments, String> {
             }
             "-ttl" => parsed.ttl = true,
             "-txn" => parsed.txn = true,
+            "-no-gc" => parsed.gc = false,
             _ => return Err(format!("unknown flag {flag}")),
         }
     }

@@ -29,7 +29,7 @@ pub async fn run(arguments: &Arguments, config: Config) -> bool {
         client,
         prefix: arguments.prefix.clone(),
     };
-    report("connect", &Ok(())) & checks.all().await
+    report("connect", &Ok(())) & checks.all(arguments.gc).await
 }
 
 struct Checks {
@@ -51,7 +51,7 @@ async fn check(name: &str, body: impl Future<Output = Outcome>) -> bool {
 }
 
 impl Checks {
-    async fn all(&self) -> bool {
+    async fn all(&self, with_gc: bool) -> bool {
         let mut passed = check("read what pytikv wrote", self.read_ours()).await;
         passed &= check("optimistic", self.optimistic()).await;
         passed &= check("conflict", self.conflict()).await;
@@ -70,7 +70,9 @@ impl Checks {
         passed &= check(name, self.meet_async()).await;
         let name = "meet a dead client's pessimistic locks";
         passed &= check(name, self.meet_pessimistic()).await;
-        passed &= check("GC", self.gc()).await;
+        if with_gc {
+            passed &= check("GC", self.gc()).await;
+        }
         passed &= check("write for pytikv", self.write_theirs()).await;
         passed & check("leave locks for pytikv", self.leave_locks()).await
     }
