@@ -88,6 +88,19 @@ def test_a_table_with_two_declarations_is_read(db_0_6, with_module, words):
     assert with_module("table", *words.split(), more="script = old.grouped()").code == 0
 
 
+def test_maintain_refuses_two_declarations_only_of_a_table_that_it_sweeps(db_0_6, with_module):
+    expiring = """
+from datetime import datetime
+logins, script = [old.table("login", until=datetime, options={"expires": "until"}) for _ in range(2)]
+"""
+    before = pairs(db_0_6)
+    done = with_module("maintain", "--once", more=expiring)
+    assert (done.code, pairs(db_0_6)) == (2, before)
+    assert "declares table 'login' several times" in done.err
+    assert "several times" not in with_module("doctor", more=expiring).err
+    assert with_module("maintain", "--once", more="script = old.grouped()").code == 0
+
+
 def test_doctor_advises_no_build_for_a_table_that_needs_a_migration(db_0_6, with_module):
     coded = 'coded = old.coded(Index(c.email.lower(), name="lower"))'
     assert "was computed by code" in with_module("table", "build-index", "coded", "lower", more=coded).err

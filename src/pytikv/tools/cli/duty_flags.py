@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from pytikv.tools.cli.failures import USAGE, Failure
-from pytikv.tools.cli.table.modules import TablesOption, find_tables
+from pytikv.tools.cli.table.modules import TablesOption, by_name, declarations, refuse_ambiguous
 
 if TYPE_CHECKING:
     from pytikv.tools.doctor.scope import Scope
@@ -36,7 +36,7 @@ class DutyFlags:
     )
     life_time: LifeTimeOption = 600.0
 
-    def scope(self) -> Scope:
+    def scope(self, *, for_sweeps: bool = False) -> Scope:
         """Import the tables, and return the scope. Raises Failure, and ConfigError if an extra is missing."""
         from pytikv.tools.doctor.scope import BackupFolder, Scope
 
@@ -48,5 +48,11 @@ class DutyFlags:
         if self.backups is not None:
             scope = dataclasses.replace(scope, backups=BackupFolder(self.backups, self.backup_age or _BACKUP_AGE_S))
         if self.tables:
-            scope = dataclasses.replace(scope, tables=find_tables(self.tables), module=self.tables)
+            declared = declarations(self.tables)
+            tables = by_name(declared)
+            if for_sweeps:
+                from pytikv.tools.maintain.maintainer import swept_tables
+
+                refuse_ambiguous(self.tables, declared, swept_tables(tables))
+            scope = dataclasses.replace(scope, tables=tables, module=self.tables)
         return scope

@@ -57,7 +57,7 @@ def maintain(
         raise Failure("--metrics cannot be combined with --once", advice="schedule `pytikv doctor` instead", code=USAGE)
     refuse_missing(url)
     target, config = client_config(url, {})
-    plan = MaintenancePlan(target, config, flags.scope(), Pauses(every, gc_every))
+    plan = MaintenancePlan(target, config, flags.scope(for_sweeps=True), Pauses(every, gc_every))
     named = dataclasses.replace(target, keyspace=config.keyspace)
     status = Status(str(named), functools.partial(_show, as_json=as_json))
     if not once:

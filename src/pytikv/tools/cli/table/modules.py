@@ -146,15 +146,22 @@ def select_tables(spec: str | None, name: str | None, *, for_writing: bool) -> d
     chosen = by_name(declared)
     if name is not None:
         chosen = {name: choose_table(chosen, spec, name)}
-    # The first write stores the schema of its class, so the wrong class could lock the application out. The services
-    # of a project may also read different fields.
+    # The services of a project may also read different fields.
     if for_writing or not spec:
-        ambiguous = {table.schema.place for table in overridden(declared)}
-        for label, table in chosen.items():
-            if table.schema.place in ambiguous:
-                problem = f"{spec or 'the project'} declares table {label!r} several times"
-                raise Failure(problem, advice="choose one with --tables MODULE:VARIABLE", code=USAGE)
+        refuse_ambiguous(spec, declared, chosen)
     return chosen
+
+
+def refuse_ambiguous(spec: str | None, declared: list[Table[Any]], tables: Mapping[str, Table[Any]]) -> None:
+    """Raise Failure if `declared` has several declarations of one of `tables`.
+
+    The first write stores the schema of its class, so the wrong class could lock the application out.
+    """
+    ambiguous = {table.schema.place for table in overridden(declared)}
+    for label, table in tables.items():
+        if table.schema.place in ambiguous:
+            problem = f"{spec or 'the project'} declares table {label!r} several times"
+            raise Failure(problem, advice="choose one with --tables MODULE:VARIABLE", code=USAGE)
 
 
 def choose_table(tables: Mapping[str, Table[Any]], spec: str | None, name: str) -> Table[Any]:
