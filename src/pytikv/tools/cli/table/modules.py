@@ -161,7 +161,8 @@ def refuse_ambiguous(spec: str | None, declared: list[Table[Any]], tables: Mappi
     for label, table in tables.items():
         if table.schema.place in ambiguous:
             problem = f"{spec or 'the project'} declares table {label!r} several times"
-            raise Failure(problem, advice="choose one with --tables MODULE:VARIABLE", code=USAGE)
+            advice = "choose one with --tables MODULE:VARIABLE; the variable may be a table or a list of tables"
+            raise Failure(problem, advice=advice, code=USAGE)
 
 
 def choose_table(tables: Mapping[str, Table[Any]], spec: str | None, name: str) -> Table[Any]:
