@@ -1,6 +1,7 @@
 """A run ends with the same data after a kill at any commit, beside other runs, and after it was overtaken."""
 
 import asyncio
+import contextlib
 import functools
 import itertools
 import re
@@ -12,7 +13,7 @@ import pytest
 import pytikv
 from pytikv.errors import DeadlineExceeded, TikvError
 from pytikv.model import SchemaError, Table
-from pytikv.model.migrations.runner import lock
+from pytikv.model.migrations.runner import lock, loop
 from tests.jobs.counting import stored_jobs
 from tests.model.migrations.runner.commits import at_commits, store_with
 from tests.model.migrations.runner.shop import (
@@ -40,6 +41,10 @@ async def count(db):
 
     await db.run(add)
 """
+
+
+class Died(TikvError):
+    """Ends a run between the work of a step and its record."""
 
 
 @pytest.fixture
@@ -107,20 +112,31 @@ def test_a_kill_after_any_commit(deploy, db, monkeypatch):
 
 @pytest.mark.long
 @pytest.mark.own_server("it suspends a call within the process")
-def test_a_suspended_run_that_has_lost_the_lock_changes_nothing(deploy, db, monkeypatch):
+@pytest.mark.parametrize("other_dies", [False, True], ids=["the other ends", "the other dies after its work"])
+def test_a_suspended_run_that_has_lost_the_lock_changes_nothing(deploy, db, monkeypatch, other_dies):
+    async def record_or_die(*arguments):
+        if threading.current_thread() is not threading.main_thread():
+            raise Died
+        await record(*arguments)
+
     def overtake(txn):
         # A pessimistic transaction would keep the other run waiting until its locks expire.
         may_pause = threading.current_thread() is threading.main_thread() and not txn.is_pessimistic
         if may_pause and next(commits) == suspended_at:
             lock._in_process.clear()
-            pool.submit(deploy, store).result()
+            with contextlib.suppress(Died):
+                pool.submit(deploy, store).result()
 
+    record = loop.commit
+    if other_dies:
+        monkeypatch.setattr(loop, "commit", record_or_die)
     start, commits, suspended_at = pairs(db), itertools.count(), -1
     at_commits(monkeypatch, overtake)
     deploy(db)
     wanted, count = outcome(db), next(commits)
+    stride = 1 if other_dies else STRIDE
     with ThreadPoolExecutor(1) as pool:
-        for suspended_at in range(STRIDE - 1, count, STRIDE):
+        for suspended_at in range(stride - 1, count, stride):
             commits = itertools.repeat(None)
             with store_with(start) as store:
                 commits = itertools.count()
