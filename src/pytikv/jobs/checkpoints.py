@@ -57,7 +57,7 @@ from pytikv.client.txn.for_tables.access import Reader, backend_of, run_own, sna
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.client.unfinished import RESERVED_PREFIX
 from pytikv.errors import CommitUndetermined, StorageError, format_key
-from pytikv.jobs.errors import JobCancelled, JobFinished
+from pytikv.jobs.errors import JobCancelled, JobFinished, JobTakenOver
 from pytikv.jobs.parts import JobPart, Record
 
 T = TypeVar("T")
@@ -165,7 +165,7 @@ class Directory(NamedTuple):
                 text += f". To run it again from the first row, free its name with `pytikv jobs forget {name}`"
             raise JobCancelled(text)
         if record.run != run:
-            raise JobCancelled(
+            raise JobTakenOver(
                 f"job {name!r} has stopped here, because another process has ended it and started it again"
             )
         return record

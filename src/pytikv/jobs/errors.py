@@ -17,5 +17,11 @@ class WorkerFailed(TikvError):
     retryable = True
 
 
+class JobTakenOver(JobCancelled):
+    """Another process has ended the job, so this call has no result. The same call may be made again."""
+
+    code = JobCancelled.code
+
+
 class JobFinished(Exception):
     """Another caller has finished the job. This is internal: `Job.run` catches it."""

@@ -142,8 +142,9 @@ def test_a_caller_whose_check_another_has_finished_gets_no_empty_report(db, dama
     def finish_elsewhere(progress):
         rival.submit(damaged.check, db, name="nightly").result()
 
-    with ThreadPoolExecutor(1) as rival, pytest.raises(JobCancelled, match="another process has finished"):
+    with ThreadPoolExecutor(1) as rival, pytest.raises(JobCancelled, match="another process has finished") as raised:
         damaged.check(db, batch=8, name="nightly", on_progress=finish_elsewhere)
+    assert raised.value.code == "JobCancelled"
 
 
 def test_a_wrong_name_or_a_position_beside_it_is_refused(db, table):

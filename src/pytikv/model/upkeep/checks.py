@@ -34,7 +34,7 @@ from pytikv.errors import InvalidArgument, WrongType
 from pytikv.jobs.checkpoints import Checkpoint
 from pytikv.jobs.dispatch import CallProgress
 from pytikv.jobs.engine import Job
-from pytikv.jobs.errors import JobCancelled
+from pytikv.jobs.errors import JobTakenOver
 from pytikv.jobs.fence import FenceLease
 from pytikv.jobs.parts import JobPart, totals
 from pytikv.model.errors import RowError, SchemaError, UniqueViolation, shown
@@ -464,17 +464,13 @@ def _extended(listed: Sequence[_Listed], problems: Sequence[Problem]) -> list[_L
     return extended
 
 
-class FinishedElsewhere(JobCancelled):
-    """Another caller has finished a named check, and its report is no longer stored."""
-
-
 class NamedCheck(Check):
     """A check that stores its progress and findings under a name, so that a later call can resume it."""
 
     _has_finished = False
 
     async def run_named(self, name: str) -> CheckReport:
-        """Start or continue the check. The report covers all its calls. Raises FinishedElsewhere, JobCancelled."""
+        """Start or continue the check. The report covers all its calls. Raises JobCancelled."""
         indexes = await self._prepare(finds_orphans=True)
         self._doubts_all = True
         look = functools.partial(self._look_at_rows, list(indexes))
@@ -493,7 +489,7 @@ class NamedCheck(Check):
         ledger = await stored_ledger(self._db, place, label, identity)
         await self._walker(related=self._parents).inspect(ledger, passes, self._keep, self._tell_tally, self._finish)
         if not self._has_finished:
-            raise FinishedElsewhere(f"another process has finished the job {label.name!r}, and received its report")
+            raise JobTakenOver(f"another process has finished the job {label.name!r}, and received its report")
         return self._report
 
     async def _keep(self, txn: AsyncTransaction, checkpoint: Checkpoint, findings: Findings) -> dict[str, int]:

@@ -12,6 +12,7 @@ import pytest
 
 import pytikv
 from pytikv.errors import DeadlineExceeded, TikvError
+from pytikv.jobs.stored import StoreLedger
 from pytikv.model import SchemaError, Table
 from pytikv.model.migrations.runner import lock, loop
 from tests.jobs.counting import stored_jobs
@@ -44,7 +45,7 @@ async def count(db):
 
 
 class Died(TikvError):
-    """Ends a run between the work of a step and its record."""
+    """Ends a run without recording a failure of its step."""
 
 
 @pytest.fixture
@@ -112,36 +113,47 @@ def test_a_kill_after_any_commit(deploy, db, monkeypatch):
 
 @pytest.mark.long
 @pytest.mark.own_server("it suspends a call within the process")
-@pytest.mark.parametrize("other_dies", [False, True], ids=["the other ends", "the other dies after its work"])
-def test_a_suspended_run_that_has_lost_the_lock_changes_nothing(deploy, db, monkeypatch, other_dies):
-    async def record_or_die(*arguments):
-        if threading.current_thread() is not threading.main_thread():
-            raise Died
-        await record(*arguments)
+@pytest.mark.parametrize("deaths", [0, 1, 2])
+def test_a_suspended_run_that_has_lost_the_lock_changes_nothing(deploy, db, monkeypatch, deaths):
+    """The other run ends, or dies before it records its work, or then dies again after it has begun the job anew."""
+
+    async def die_before_record(*arguments):
+        raise Died
+
+    async def die_after_begin(*arguments, begin=StoreLedger.begin):
+        await begin(*arguments)
+        raise Died
 
     def overtake(txn):
         # A pessimistic transaction would keep the other run waiting until its locks expire.
         may_pause = threading.current_thread() is threading.main_thread() and not txn.is_pessimistic
-        if may_pause and next(commits) == suspended_at:
+        if not may_pause or next(commits) != suspended_at:
+            return
+        for attempt in range(max(deaths, 1)):
             lock._in_process.clear()
-            with contextlib.suppress(Died):
+            with monkeypatch.context() as patch, contextlib.suppress(Died):
+                if deaths:
+                    patch.setattr(loop, "commit", die_before_record)
+                if attempt:
+                    patch.setattr(StoreLedger, "begin", die_after_begin)
                 pool.submit(deploy, store).result()
 
-    record = loop.commit
-    if other_dies:
-        monkeypatch.setattr(loop, "commit", record_or_die)
     start, commits, suspended_at = pairs(db), itertools.count(), -1
     at_commits(monkeypatch, overtake)
     deploy(db)
-    wanted, count = outcome(db), next(commits)
-    stride = 1 if other_dies else STRIDE
+    wanted_data, wanted_jobs = outcome(db)
+    count = next(commits)
+    stride = 1 if deaths else STRIDE
     with ThreadPoolExecutor(1) as pool:
         for suspended_at in range(stride - 1, count, stride):
             commits = itertools.repeat(None)
             with store_with(start) as store:
                 commits = itertools.count()
                 deploy(store)
-                assert outcome(store) == wanted, suspended_at
+                data, jobs = outcome(store)
+                assert data == wanted_data, suspended_at
+                # The job that the other run has begun anew may stay unfinished.
+                assert jobs == wanted_jobs or deaths == 2, suspended_at
 
 
 @pytest.mark.long(on_tikv=True)

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, for_deleting
 from pytikv.errors import TikvError, TransactionTooLarge, WrongType
-from pytikv.jobs.errors import JobCancelled
+from pytikv.jobs.errors import JobCancelled, JobTakenOver
 from pytikv.jobs.pools import check_workers
 from pytikv.model.errors import RowError, SchemaError, UniqueViolation
 from pytikv.model.migrations.principles import APPLY_STOPPED, Principle
@@ -54,6 +54,8 @@ _REPAIRS: Final = 3
 _ERROR_LENGTH: Final = 1000
 _FOR_LOCK: Final = "waiting for another process that runs the migrations"
 _FOR_LEASES: Final = "waiting for other processes to see the new schema"
+_OVERTAKEN: Final = (StateChanged, JobTakenOver)
+"""Another runner has done a part of this one's work. The step has not failed, so this runner plans again."""
 _REFUSALS: Final = (SchemaError, RowError, UniqueViolation, TransactionTooLarge, WrongType, JobCancelled)
 """The errors after which a step has failed. After any other, it was interrupted, and the next call continues it."""
 
@@ -186,7 +188,7 @@ class Runner:
             if not tasks:
                 return None
             if self._lock.is_held:
-                with contextlib.suppress(StateChanged), self._reporting_waits():
+                with contextlib.suppress(*_OVERTAKEN), self._reporting_waits():
                     if call := await self._advance(state, tasks):
                         return call
             elif not await self._lock.acquire():
@@ -400,7 +402,7 @@ class Runner:
             else:
                 progress = await work.run(checksums_for(state, task, task.place))
                 await self._commit(state, done)
-        except StateChanged:
+        except _OVERTAKEN:
             raise
         except Exception as error:
             await self._fail(state, task, error)

@@ -40,7 +40,7 @@ from pytikv.model.storage.job_ledgers import table_label
 from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.walk import OnProgress, Pace, Progress
 from pytikv.model.upkeep.builds import Build
-from pytikv.model.upkeep.checks import Check, FinishedElsewhere, NamedCheck
+from pytikv.model.upkeep.checks import NamedCheck
 from pytikv.model.upkeep.maintenance import Maintenance
 from pytikv.model.upkeep.orphans import LinkCheck, link_label
 from pytikv.model.upkeep.sweep import Sweep
@@ -162,11 +162,7 @@ class Work:
 
     async def _correct_entries(self, job: str) -> Progress:
         """Repair all indexes in a job named `job`. Raises SchemaError if the user must act, as for a duplicate."""
-        try:
-            report = await NamedCheck(self._db, self.rows, self._pace, self._on_progress, repair=True).run_named(job)
-        except FinishedElsewhere:
-            # The other runner may have found problems, and may die before it records them.
-            report = await Check(self._db, self.rows, self._pace, self._on_progress, repair=True).run(None)
+        report = await NamedCheck(self._db, self.rows, self._pace, self._on_progress, repair=True).run_named(job)
         if not report.is_sound:
             left = (one for one in report.problems if one.kind not in ("missing", "wrong", "dangling"))
             first = next(left, report.problems[0])
