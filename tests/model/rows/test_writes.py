@@ -6,6 +6,7 @@ import itertools
 import pytest
 
 from pytikv.client.txn.for_tables.access import core_of, has_written
+from pytikv.errors import WriteConflict
 from pytikv.model import Index, RowError, RowExists, Sequence, UniqueViolation
 from pytikv.model.rows.changes import PUT, decide
 from pytikv.model.rows.new_rows import SURELY_STORABLE
@@ -99,6 +100,29 @@ def test_a_stale_entry_of_an_unbuilt_unique_index_is_replaced_and_a_right_one_is
         deployed.insert(db, deployed.cls(1, "Ann"))
         assert entries(db, table)[mine.key] == mine.value
     assert isinstance(refusal(db, deployed, 2, "Ann"), UniqueViolation)
+
+
+@pytest.mark.parametrize("call", ["insert", "put", "update"])
+def test_a_transaction_older_than_a_build_takes_no_stale_entry_for_a_duplicate(db, call):
+    deployed, table = release(NAME), release(NAME, unique=["name"])
+    deployed.put_many(db, [deployed.cls(0, "Bob"), deployed.cls(1, "Cy")])
+    stale = entry_of(table, 9, "Ann")
+    write_pairs(db, {stale.key: stale.value})
+
+    def write(txn, name):
+        if call == "update":
+            return table.update(txn, 1, name=name)
+        return getattr(table, call)(txn, table.cls(2, name))
+
+    older = db.begin()
+    table.build_index(db, "name")
+    table.put(db, table.cls(3, "Di"))
+    write(older, "Ann")
+    # The build has deleted the entry since, so the retry decides.
+    with pytest.raises(WriteConflict):
+        older.commit()
+    assert db.run(write, "Ann").name == "Ann"
+    assert table.check(db).is_sound
 
 
 def test_a_duplicate_does_not_overwrite_the_covering_entry_of_the_other_row(db):

@@ -259,6 +259,7 @@ class BoundDeclaration(Declaration):
             ready=ready,
             usable={own: row.since.get(name, 0) for own, name in self._index_names.items() if name in ready},
             unsettled=frozenset(unique.keys() & kept.keys()) - ready,
+            unique_since=row.complete_since(unique.keys() & ready),
             blocked=dict.fromkeys(stray, "the schema lacks it"),
             moved="",
             other_groups=frozenset((*self.stored_schema.groups, *row.rows.get("groups", ()))).difference(self.groups),

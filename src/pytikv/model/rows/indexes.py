@@ -72,12 +72,14 @@ class Indexes(WriteHook):
                     keys.append(entry.key)  # noqa: PERF401 (most rows have no claims)
         if before and write.is_serializable:
             _guard_kept_entries(write, pending)
-        if not keys:
-            return
-        # A pessimistic transaction would lock the other entries with a request of their own.
-        for row, new in write.written() if write.is_pessimistic else ():
-            keys += [*row.deletes, *(key for key in new.puts if key not in row.kept)]
-        await pending.fetch(write, keys)
+        if keys:
+            # A pessimistic transaction would lock the other entries with a request of their own.
+            for row, new in write.written() if write.is_pessimistic else ():
+                keys += [*row.deletes, *(key for key in new.puts if key not in row.kept)]
+            await pending.fetch(write, keys)
+        # The catalog may be newer than the transaction, which then still sees the entries that a build has deleted.
+        if write.start_ts < write.write_plan.unique_since:
+            await _ignore_stale(write, pending, write.write_plan.ready)
 
 
 async def _old_entries(write: Write[Any], pending: Pending, rows: list[RowChange[Any]]) -> dict[bytes, list[Entry]]:
@@ -201,11 +203,7 @@ class UnsettledValues(WriteHook):
         names = write.write_plan.unsettled
         shared = [one for row in write.rows for one in row.before if one.is_exclusive and one.index_name in names]
         await pending.fetch(write, [entry.key for entry in shared])
-        for row in write.rows:
-            for entry in row.claims:
-                is_foreign = entry.index_name in names and write.is_foreign(entry, row)
-                if is_foreign and await _is_stale(write, pending, entry):
-                    write.seen[entry.key] = None
+        await _ignore_stale(write, pending, names)
 
     def decide(self, write: Write[Any]) -> None:
         for row in write.rows:
@@ -213,6 +211,15 @@ class UnsettledValues(WriteHook):
             if foreign := {entry.key for entry in shared if write.is_foreign(entry, row)}:
                 row.deletes = [key for key in row.deletes if key not in foreign]
                 row.kept = foreign.union(row.kept)
+
+
+async def _ignore_stale(write: Write[Any], pending: Pending, names: frozenset[str]) -> None:
+    """Treat the claimed values of the indexes `names` as free if their stored entries are stale."""
+    for row in write.rows:
+        for entry in row.claims:
+            is_foreign = entry.index_name in names and write.is_foreign(entry, row)
+            if is_foreign and await _is_stale(write, pending, entry):
+                write.seen[entry.key] = None
 
 
 async def _is_stale(write: Write[Any], pending: Pending, entry: Entry) -> bool:

@@ -20,7 +20,7 @@ from __future__ import annotations
 
 import dataclasses
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 from pytikv.model.schema.catalog.index_forms import IndexForm
@@ -230,6 +230,10 @@ class CatalogRow:
             return False
         is_copied = any(one.child != declared.child and one.target == declared.target for one in self.links)
         return is_copied or (bool(self.original) and not is_parent_copy)
+
+    def complete_since(self, names: Iterable[str]) -> int:
+        """Return the timestamp since which all the ready indexes `names` are complete."""
+        return max((self.since.get(name, 0) for name in names), default=0)
 
     def paths(self, link: Link) -> dict[str | None, int]:
         """Map each access path that finds the child rows of `link` to the timestamp since which it is complete.

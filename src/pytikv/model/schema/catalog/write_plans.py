@@ -60,6 +60,8 @@ class WritePlan(NamedTuple):
     """The declared indexes that readers may use, each with the timestamp since which it is complete."""
     unsettled: frozenset[str]
     """The unique indexes that are not ready, and may therefore still contain duplicates."""
+    unique_since: int
+    """The timestamp since which all ready unique indexes are complete. Older snapshots may have stale entries."""
     blocked: Mapping[str, str]
     """The live indexes and version marks that the writer cannot maintain, each with the reason."""
     moved: str
@@ -264,6 +266,7 @@ class Declaration:
             ready=ready,
             usable=usable,
             unsettled=_unique(indexes) - ready,
+            unique_since=row.complete_since(_unique(indexes) & ready),
             blocked=blocked,
             moved=self.moved(row),
             other_groups=frozenset(row.rows.get("groups", {}).keys() - self.groups.keys()),
