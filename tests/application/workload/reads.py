@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from tests.application.truth.answers import AnyText, Call, Refused
 from tests.application.truth.query import Query, RowFunction
-from tests.application.truth.schema import Key, Row, Table, in_order
+from tests.application.truth.schema import Key, Row, Table, in_order, names_in
 from tests.application.workload import totals
 from tests.application.workload.conditions import Conditions
 from tests.application.workload.draw import Draw, fields_of
@@ -236,12 +236,18 @@ def page(
 
 def _behind(query: Query, rows: list[Row], last: Row) -> list[Row]:
     """Return the rows behind the place that the last row had. That row may have moved or gone since."""
-    merged = in_order([*rows, last], query.order + query.table.key)
+    merged = in_order([*rows, last], _deciding_order(query))
     if query.reverse:
         # The row that has the key of the last one must not come again.
         merged = in_order([last, *rows], query.table.key)[::-1]
     place = next(at for at, row in enumerate(merged) if row is last)
     return merged[place + 1 :]
+
+
+def _deciding_order(query: Query) -> tuple:
+    """Return the order up to the point where it has all fields of the key. Later fields cannot move a row."""
+    order, key = query.order + query.table.key, set(names_in(query.table.key))
+    return next(order[:end] for end in range(1, len(order) + 1) if key <= set(names_in(order[:end])))
 
 
 READS = {
