@@ -125,6 +125,17 @@ def test_a_transaction_older_than_a_build_takes_no_stale_entry_for_a_duplicate(d
     assert table.check(db).is_sound
 
 
+def test_an_older_transaction_leaves_the_entry_of_an_unreadable_row_alone(db):
+    deployed, table = release(NAME), release(NAME, unique=["name"])
+    deployed.put(db, deployed.cls(1, "Ann"))
+    with db.begin(pessimistic=True, isolation="SI") as older:
+        with as_rival():
+            table.build_index(db, "name")
+            table.put(db, table.cls(3, "Di"))
+            write_pairs(db, {encoded_row(table, table.cls(1, "Ann")).row_key: b"\xff"})
+        assert isinstance(refusal(older, table, 2, "Ann"), UniqueViolation)
+
+
 def test_a_duplicate_does_not_overwrite_the_covering_entry_of_the_other_row(db):
     deployed = filled(db, release(NAME, CENTS), 1)
     table = release(NAME, CENTS, unique=[Index("name", covering=["cents"])])

@@ -233,6 +233,9 @@ async def _is_stale(write: Write[Any], pending: Pending, entry: Entry) -> bool:
     value = owner and (await pending.read([place])).get(place)
     rows = [stored.at(place, value)] if value else []
     held = await stored.held(pending.read, layout, rows, [entry.index_name])
+    # No build follows that would find a duplicate, so in a ready index an unreadable row keeps its entry.
+    if entry.index_name in write.write_plan.ready and any(entry.index_name in of_row.unknown for of_row in held):
+        return False
     return not any(one.key == entry.key for of_row in held for one in of_row.entries)
 
 
