@@ -347,7 +347,11 @@ class _Changes:
 
     def _add_optional_index(self, index: Index, users: tuple[str, ...]) -> bool:
         table = self._table()
-        if any(one.fields == index.fields for one in table.indexes + self._old.tables[table.name].indexes):
+        known = table.indexes + self._old.tables[table.name].indexes
+        if any(one.fields == index.fields for one in known):
+            return False
+        # `by` and `upsert` name an index by its fields in any order, and the truth expects these to name only one.
+        if index.is_unique and any(one.is_unique and set(one.fields) == set(index.fields) for one in known):
             return False
         if not self._has_text_keys:
             index = dataclasses.replace(index, parts=self._draw.directed(index.parts))
