@@ -389,9 +389,15 @@ def test_a_held_lease_that_another_task_acquires_is_refused():
     asyncio.run(main())
 
 
+@pytest.mark.own_server("stops PD's clock")
 @pytest.mark.parametrize("ttl_s", [0.1, 86_400])
 def test_a_lease_takes_the_limits_that_its_error_names(db: pytikv.TransactionClient, ttl_s: float) -> None:
+    clock = Clock(db)
     assert Lease("l", ttl_s=ttl_s).acquire(db)
+    clock.now = ttl_s - 0.01
+    assert not Lease("l").acquire(db)
+    clock.now = ttl_s + 0.01
+    assert Lease("l").acquire(db)
 
 
 def test_a_counter_adds_one_by_default_and_takes_the_limits_of_its_shards(db):
