@@ -1,7 +1,8 @@
 # Each target adds the packages that it needs to .venv, with uv if it is installed, otherwise with pip. `make` alone
 # lists the targets.
 
-PYTHON ?= python3
+# The newest Python that has all packages, and so runs all tests.
+PYTHON ?= $(or $(shell command -v python$$(cat .python-version)),python3)
 VENV   := .venv
 BIN    := $(VENV)/bin
 HAS    := $(VENV)/.has
@@ -13,8 +14,6 @@ BINARIES ?= $(TIKV_BINARIES)
 WORKERS ?= $(if $(strip $(ARGS)),0,$(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 1))))
 
 NEWEST       := 3.15
-# The newest Python that has all packages, and so runs all tests.
-NEWEST_FULL  := 3.14
 MUTATE_TOOLS := 'cosmic-ray~=8.4'
 
 # A new Python changes event loops, threads, signals, forks, TLS, the collector, pickles, annotations and bytecode.
@@ -73,7 +72,7 @@ help: ## List the targets
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
 
 $(HAS)-base: locks/base.txt locks/dev.txt pyproject.toml src/pytikv/_version.py
-	@$(PYTHON) -c 'import sys; sys.exit(0 if sys.version_info >= (3, 11) else "pytikv needs Python 3.11 or newer, this is " + sys.version.split()[0] + "; try: make PYTHON=python3.11")'
+	@$(PYTHON) -c 'import sys; sys.exit(0 if sys.version_info >= (3, 14) else "pytikv needs Python 3.14 or newer, this is " + sys.version.split()[0] + "; name another with PYTHON=")'
 	@echo "creating $(VENV) and installing pytikv"
 	@$(CREATE)
 	@$(install_locked)
@@ -137,8 +136,8 @@ windows: $(HAS)-test ## Run the tests that depend on the system with Windows' Py
 	rm -rf $(lastword $(EXCHANGE)); \
 	$(BIN)/python $(EXCHANGE) 0; $(WINDOWS) $(EXCHANGE) 1; $(BIN)/python $(EXCHANGE) 2
 
-coverage: ## Measure the line and branch coverage of all tests, on a new Python, where it costs little time
-	$(MAKE) newest NEWEST=$(NEWEST_FULL) WORKERS=$(WORKERS) PRESET="--cov --long"
+coverage: ## Measure the line and branch coverage of all tests
+	$(MAKE) test WORKERS=$(WORKERS) PRESET="--cov --long"
 
 lint: $(HAS)-lint ## Check style, import rules and generated files
 	$(BIN)/ruff check .

@@ -220,8 +220,6 @@ def bytecodes(call: Call, numbers: Sequence[int]) -> tuple[float, list[object]]:
         executed += event == "opcode"
         return trace
 
-    # Python 3.12 reports opcodes only if some frame has asked for them before `settrace`.
-    sys._getframe().f_trace_opcodes = True
     previous = sys.gettrace()
     sys.settrace(trace)
     try:

@@ -1,8 +1,7 @@
 """Generate `src/pytikv/proto/*_pb2.py` and their type stubs from our own `.proto` files.
 
-The compiler is that of grpcio-tools 1.62.3 (protoc 25, gencode 4.25), because generated code needs a protobuf runtime
-of at least its own version, and 4.25 is the oldest that pytikv supports. It has its own virtual environment, because it
-does not allow newer runtimes.
+The compiler is that of grpcio-tools, and its version is pinned: generated code needs a protobuf runtime of at least its
+own version. It has its own virtual environment, because it limits the version of the runtime.
 
     python tools/gen_proto.py            write the files
     python tools/gen_proto.py --check    exit 1 if the committed files are out of date
@@ -22,7 +21,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 PROTO_ROOT = ROOT / "proto"
 OUT = ROOT / "src" / "pytikv" / "proto"
-COMPILER = ["grpcio-tools==1.62.3", "protobuf==4.25.9", "setuptools==75.8.0"]
+COMPILER = ["grpcio-tools==1.86.1"]
 
 
 def compiler() -> Path:

@@ -31,7 +31,7 @@ PARTS = {
     "docs": "--group docs",
 }
 PANDAS = ("pandas", "numpy", "python-dateutil", "six")
-COMPILE = ("uv", "pip", "compile", "--universal", "--python-version", "3.11", "--quiet")
+COMPILE = ("uv", "pip", "compile", "--universal", "--python-version", "3.14", "--quiet")
 
 
 def compile_into(name: str, selection: str, options: list[str]) -> None:

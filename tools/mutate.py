@@ -164,7 +164,7 @@ def tests_of(fault: Fault, data: coverage.CoverageData) -> list[str]:
         contexts = {context for of_line in by_line.values() for context in of_line}
     tests = {context.rpartition("|")[0] for context in contexts} - {""}
     own = fault.path.replace("src/pytikv", "tests")
-    return sorted(tests, key=lambda test: (-len(os.path.commonprefix([test, own])), test))
+    return sorted(tests, key=lambda test: (-len(os.path.commonpath([test, own])), test))
 
 
 @contextlib.contextmanager

@@ -31,8 +31,7 @@ HOME = ROOT / ".cache" / "windows"
 PYTHON = HOME / "python"
 PREFIX = HOME / "wine"
 
-# The clocks of this version tick only every 16 ms on Windows, so it shows more faults than later ones.
-VERSION = "3.12"
+VERSION = (ROOT / ".python-version").read_text().strip()
 MARKERS = {
     "os_name": "nt",
     "sys_platform": "win32",

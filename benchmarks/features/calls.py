@@ -21,7 +21,7 @@ from pytikv.model.bulk import load
 from pytikv.model.export import export
 from pytikv.model.patterns import Counter, GroupCommit, Lease
 
-Calls = Generator[Any, Any, None]
+Calls = Generator[Any, Any]
 
 
 async def finished(result: Any) -> Any:

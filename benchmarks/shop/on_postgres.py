@@ -256,7 +256,7 @@ class PostgresShop:
             note_attempt()
             try:
                 return await self._attempt(self._sessions[worker], call)
-            except (psycopg.errors.SerializationFailure, psycopg.errors.DeadlockDetected):
+            except psycopg.errors.SerializationFailure, psycopg.errors.DeadlockDetected:
                 await self._rt.sleep(self._rt.rng.uniform(0, wait_s))
                 wait_s = min(2 * wait_s, _LONGEST_WAIT_S)
         raise GaveUp
@@ -265,7 +265,7 @@ class PostgresShop:
         await session.execute("BEGIN ISOLATION LEVEL SERIALIZABLE")
         try:
             result = await _TRANSACTIONS[type(call)](session, call)
-        except (psycopg.Error, UnknownItem):
+        except psycopg.Error, UnknownItem:
             await session.execute("ROLLBACK")
             raise
         await session.execute("COMMIT")

@@ -47,9 +47,8 @@ async def follow_orders(db: AsyncTransactionClient, lease: Lease) -> None:
 
 async def work_in_turn(db: AsyncTransactionClient, lease: Lease) -> None:
     """Follow the orders whenever this worker gets the lease, and start again after any error."""
-    has_warned, task = False, asyncio.current_task()
-    # Before Python 3.13, a task group drops a cancellation if one of its tasks fails at the same moment.
-    while task is not None and not task.cancelling():
+    has_warned = False
+    while True:
         try:
             if await lease.acquire(db):
                 async with asyncio.TaskGroup() as tasks:

@@ -634,7 +634,7 @@ class Client:
         activity = self._begin(f"txn = db.begin(**{options})", txn)
         try:
             await body(activity, txn)
-        except (Exception, Cancelled):
+        except Exception, Cancelled:
             # If one of two crossed transactions fails, the other is cancelled, and must not keep its locks.
             with self.surviving():
                 await txn.rollback()

@@ -53,7 +53,7 @@ def test_the_sum_is_exact_despite_transfers_a_dead_leader_splits_and_gc(folder, 
         while not stop.is_set():
             try:
                 db.run(transfer, rng)
-            except (pytikv.CommitUndetermined, pytikv.SnapshotTooOld):
+            except pytikv.CommitUndetermined, pytikv.SnapshotTooOld:
                 continue
             committed.release()
 

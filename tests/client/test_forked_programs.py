@@ -81,7 +81,7 @@ print("done")
 
 
 def run_busy(url, forks, mode):
-    # Python 3.12 and later warn of every fork of a process with threads.
+    # Python warns of every fork of a process with threads.
     warnings = ["-W", "error", "-W", "ignore:This process:DeprecationWarning"]
     command = [sys.executable, *warnings, "-c", BUSY, url, str(forks), mode]
     done = subprocess.run(command, capture_output=True, text=True, timeout=280, check=False)

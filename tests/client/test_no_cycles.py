@@ -62,7 +62,7 @@ def garbage():
     gc.set_debug(gc.DEBUG_SAVEALL)
     gc.collect()
     gc.set_debug(0)
-    # In Python 3.11, a closed transport of asyncio still references its own method.
+    # A closed transport of asyncio may still reference its own method.
     left = {id(item): item for item in gc.garbage if not isinstance(item, asyncio.Transport)}
     gc.garbage.clear()
     while ends := [key for key, item in left.items() if not any(id(to) in left for to in gc.get_referents(item))]:

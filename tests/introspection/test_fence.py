@@ -25,8 +25,6 @@ ALLOWED = {
     "model/records/allowlists.py": {"msgspec._core"},
     # The code of our own closures is the key of a cache.
     "server/pd/route_maker.py": {"__code__"},
-    # Python 3.11 lacks `inspect.getasyncgenstate`, which reads this documented attribute.
-    "calls/iterators.py": {"ag_frame"},
     # `run` asks which keywords its function takes. A signature would slow each call.
     "client/txn/retries/arguments.py": {"__code__", "co_flags", "co_varnames"},
 }

@@ -165,13 +165,13 @@ def test_a_response_that_is_not_kubernetes(tmp_path: Path) -> None:
         context = {"name": "x", "context": {"cluster": "c"}}
         config.write_text(yaml.safe_dump({"current-context": "x", "clusters": [cluster], "contexts": [context]}))
         with OperatorClient(kubeconfig=config) as k8s:
-            for ask in (
+            for call in (
                 k8s.clusters,
                 k8s.resources(TidbCluster).list,
                 lambda: k8s.resources(TidbCluster).get("x"),
                 lambda: list(k8s.resources(TidbCluster).watch(timeout=120)),
             ):
                 with pytest.raises(ServerError, match="is not from the Kubernetes API"):
-                    ask()
+                    call()
             with k8s.informer(TidbCluster) as informer:
                 until(lambda: "is not from the Kubernetes API" in why_not_synced(informer), 120)

@@ -68,7 +68,7 @@ def broken_promises(released):
     for name, old in released.items():
         try:
             today = signature_of(name)
-        except (ImportError, AttributeError, KeyError):
+        except ImportError, AttributeError, KeyError:
             found[name] = ["it no longer exists"]
             continue
         if old is not None and (broken := ["it is no longer called"] if today is None else breaks(old, today)):

@@ -537,7 +537,7 @@ def test_many_threads(caller: CallerRuntime, echo_port: int) -> None:
 def test_forked_child_gets_an_error_and_the_parent_continues(caller: CallerRuntime, echo_port: int) -> None:
     collector = connected(caller, echo_port)
     with warnings.catch_warnings():
-        # Python 3.12 warns about a fork with threads.
+        # Python warns about a fork with threads.
         warnings.simplefilter("ignore", DeprecationWarning)
         pid = os.fork()
     # The child never returns to pytest.

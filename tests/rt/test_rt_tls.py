@@ -48,7 +48,7 @@ def test_mutual_tls(real_harness: Any, authority: Any, other_authority: Any) -> 
             collector = Collector(rt)
             try:
                 await rt.connect(host, port, collector, deadline=rt.now() + 10, tls=load_client_tls(files))
-            except (ssl.SSLError, ConnectionError):
+            except ssl.SSLError, ConnectionError:
                 continue
             # In TLS 1.3, the error comes after the handshake.
             await collector.end()

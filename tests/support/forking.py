@@ -31,7 +31,7 @@ def _fork() -> int:
     # A real fork in C could hang here, because the test's servers are threads that wait for the GIL.
     forks.notice_fork = _notice_fork if _is_told else lambda: None
     try:
-        # Python 3.12 and later warn of every fork of a process with threads.
+        # Python warns of every fork of a process with threads.
         with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
             return os.fork()
     finally:

@@ -68,7 +68,7 @@ class Prometheus:
             try:
                 if condition():
                     return
-            except (urllib.error.URLError, ConnectionError):
+            except urllib.error.URLError, ConnectionError:
                 assert self._process.poll() is None, self.log()
             assert time.monotonic() < end, what()
             time.sleep(0.5)  # no event to wait for, and the answers change only with a scrape

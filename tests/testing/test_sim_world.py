@@ -184,7 +184,7 @@ def busy_world(seed: int) -> str:
                         await peer.until(lambda peer=peer, size=size: len(peer.data) >= size or peer.lost, 1.0)
                     transport.close()
                     served += 1
-                except (OSError, TimeoutError):
+                except OSError, TimeoutError:
                     await rt.sleep(rt.rng.uniform(0, 0.1))
             return served
 

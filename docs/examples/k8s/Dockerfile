@@ -1,6 +1,6 @@
 # The image of all examples. In the root of the repository:
 #   docker build -f docs/examples/k8s/Dockerfile -t registry.example.com/orders-app:1 .
-FROM python:3.13-slim
+FROM python:3.15-slim
 WORKDIR /app
 COPY pyproject.toml README.md LICENSE build/
 COPY src build/src

@@ -39,7 +39,7 @@ class RpcInfo:
         self.is_write = is_write
         """Whether the RPC may change data."""
         self.deadline = deadline
-        """When the RPC must end, by the client's monotonic clock (`time.monotonic`; on Windows `time.perf_counter`)."""
+        """When the RPC must end, by the client's monotonic clock (`time.monotonic`)."""
         self.request = request
         """The serialized request with its context. May contain keys and values."""
 

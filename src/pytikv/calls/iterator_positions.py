@@ -139,8 +139,8 @@ def _position(source: Any) -> Any:
         state = inspect.getgeneratorstate(source)
         return None if state == inspect.GEN_SUSPENDED else state
     if kind is AsyncGeneratorType:
-        # Python 3.11 does not tell whether an async generator has begun. The caller refuses a finished one.
-        return None if getattr(source, "ag_suspended", True) else 0
+        # The caller refuses a finished one.
+        return None if inspect.getasyncgenstate(source) == inspect.AGEN_SUSPENDED else 0
     if kind.__module__ == "builtins" and hasattr(kind, "__length_hint__"):
         return source.__length_hint__()
     return None
@@ -149,6 +149,6 @@ def _position(source: Any) -> Any:
 def _offset(stream: Any) -> Any:
     try:
         return stream.tell()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         # A pipe has no offset, and neither has a closed file or a text file in the middle of an iteration.
         return None

@@ -182,7 +182,7 @@ def _ledgers() -> list[UsedIterators]:
 def _is_finished_generator(iterator: object) -> bool:
     if type(iterator) is GeneratorType:
         return inspect.getgeneratorstate(iterator) == inspect.GEN_CLOSED
-    return inspect.isasyncgen(iterator) and iterator.ag_frame is None
+    return inspect.isasyncgen(iterator) and inspect.getasyncgenstate(iterator) == inspect.AGEN_CLOSED
 
 
 def _used_up(iterator: object) -> InvalidArgument:

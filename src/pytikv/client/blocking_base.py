@@ -66,7 +66,7 @@ def iterate(rt: CallerRuntime, pages: Pages, owner: object) -> Iterator[Pair]:
 class _Pairs(itertools.chain[Pair]):
     """The pairs of a generator and then an `_End`, with the generator's methods. A chain runs no Python for a pair."""
 
-    generator: Generator[Pair, None, None]
+    generator: Generator[Pair]
 
     def send(self, value: None, /) -> Pair:
         return next(self)
@@ -87,7 +87,7 @@ class _End(Iterator[Pair]):
         raise InvalidArgument(SCAN_FAILED) if self.has_failed else StopIteration
 
 
-def _read_pairs(rt: CallerRuntime, pages: Pages, owner: object, end: _End) -> Generator[Pair, None, None]:
+def _read_pairs(rt: CallerRuntime, pages: Pages, owner: object, end: _End) -> Generator[Pair]:
     end.has_failed = True
     with contextlib.suppress(GeneratorExit):
         while page := rt.run(pages.next_page()):

@@ -130,5 +130,5 @@ def _keyspace(shown: Any, outcome: Outcome) -> Keyspace:
             int(shown.get("created_at", 0)),
             dict(shown.get("config") or {}),
         )
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         raise ServerError(f"PD's response is not a keyspace: {shown!s:.300}", outcome=outcome) from None

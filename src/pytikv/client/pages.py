@@ -201,7 +201,7 @@ def iterate(pages: Pages, owner: object) -> AsyncIterator[Pair]:
     return _AsyncPairs(pages, owner)
 
 
-class _AsyncPairs(AsyncGenerator[Pair, None]):
+class _AsyncPairs(AsyncGenerator[Pair]):
     """Like an asynchronous generator, which would however report a normal end after an error."""
 
     def __init__(self, pages: Pages, owner: object) -> None:

@@ -112,5 +112,5 @@ class _Response:
             body = response.read()
         try:
             return response.status, json.loads(body)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return response.status, body.decode("utf-8", "replace").strip()

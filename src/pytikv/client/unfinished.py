@@ -62,6 +62,6 @@ def _unfinished_operation(value: bytes) -> str | None:
     try:
         marker = json.loads(value)
         description = f"an unfinished {marker['operation']} from {marker['source']}"
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         return None
     return description if marker.get("position") is None else None

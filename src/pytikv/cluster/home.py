@@ -197,7 +197,7 @@ class Home:
                 return self._as_own(ClusterFile(**record, members=members))
         except FileNotFoundError:
             return None
-        except (ValueError, TypeError, KeyError, AttributeError):
+        except ValueError, TypeError, KeyError, AttributeError:
             # The contents were not written by `write`.
             pass
         raise ClusterError(f"cannot read {path}: it is damaged, or was written by a pytikv newer than {__version__}")

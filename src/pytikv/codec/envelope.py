@@ -204,7 +204,7 @@ def _decode_single(data: bytes, start: int) -> Command | None:
         ):
             return None
         ident, end = read_varint(data, stop + 2, len(data))
-    except (IndexError, EnvelopeError):
+    except IndexError, EnvelopeError:
         return None
     return Command(tag >> 3, data[pos:stop], ident) if end == len(data) else None
 

@@ -7,9 +7,9 @@ commands, in parts of limited size.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import cached_property
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from pytikv._support.properties import cached_property
 from pytikv.calls.current import current_ambient, end_of_call
 from pytikv.calls.outcome import WriteCount, count_writes
 from pytikv.client.connections.rpc_errors import AnswerTooLarge

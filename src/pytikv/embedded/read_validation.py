@@ -44,7 +44,7 @@ class ReadValidation:
                     return None
                 if ranges and not self._ranges_hold(ranges, commit_ts):
                     return None
-        except (BoundReached, MvccError):
+        except BoundReached, MvccError:
             return None
         return commit_ts
 

@@ -428,7 +428,7 @@ def _fits_by_backslash(lines: list[str], delimiter: str, width: int) -> bool:
     other = _Reader(iter(lines), delimiter, by_backslash=True, skips_spaces=False)
     try:
         return len(next(other.records())) == width and any('\\"' in line for line in other.kept)
-    except (csv.Error, StopIteration):
+    except csv.Error, StopIteration:
         return False
 
 

@@ -61,7 +61,7 @@ def plain_member(value: Any) -> Any:
         return inner
     try:
         return _date_of(int(inner))
-    except (OverflowError, TypeError, ValueError):
+    except OverflowError, TypeError, ValueError:
         return value
 
 

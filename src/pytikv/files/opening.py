@@ -230,6 +230,6 @@ def check_encoding(name: str) -> str:
     try:
         info = codecs.lookup(name)
         "".encode(name)  # fails for codecs that are not character encodings
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         raise InvalidArgument(f"{name!r} is not a known encoding: use a name such as utf-8, utf-16 or cp1252") from None
     return _UTF_8 if info.name == "utf-8" else info.name

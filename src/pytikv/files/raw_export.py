@@ -219,7 +219,7 @@ class Checkpoint:
             source, rows = state["source"], int(state["acknowledged"])
         except FileNotFoundError:
             return 0
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             raise InvalidArgument(f"{self._path} is not a progress file of an import: choose another file") from None
         if state.get("format", _FORMAT) != _FORMAT:
             raise InvalidArgument(

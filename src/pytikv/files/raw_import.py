@@ -154,7 +154,7 @@ class Loader:
             try:
                 with self._stop.interruptible():
                     batch = next(batches)
-            except (StopIteration, KeyboardInterrupt):
+            except StopIteration, KeyboardInterrupt:
                 return
             except TikvError as error:
                 if self._report.acknowledged == self._report.skipped and not self._pending:

@@ -452,7 +452,7 @@ def _first_line(text: TextIO) -> tuple[int, str]:
 def _is_value(record: str) -> bool:
     try:
         _DECODER.decode(record)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     return True
 

@@ -151,7 +151,7 @@ def read_sheet(
 def _refusing_damage(name: str, format: str) -> Iterator[None]:
     try:
         yield
-    except (InvalidArgument, MemoryError):
+    except InvalidArgument, MemoryError:
         raise
     except BaseException as error:
         # A panic of the Rust library is no Exception, and its class cannot be imported.

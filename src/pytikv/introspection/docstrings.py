@@ -12,7 +12,7 @@ def field_docstrings(cls: type) -> dict[str, str]:
     """Return the docstrings of a class's fields, or an empty dict if the source file is missing."""
     try:
         tree = ast.parse(textwrap.dedent(inspect.getsource(cls)))
-    except (OSError, TypeError):
+    except OSError, TypeError:
         return {}
     (definition,) = tree.body
     body = definition.body if isinstance(definition, ast.ClassDef) else []

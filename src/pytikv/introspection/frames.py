@@ -89,14 +89,11 @@ def clear_own_frames(error: BaseException) -> None:
             # A frame that still runs cannot be cleared.
             with contextlib.suppress(RuntimeError):
                 frame.clear()
-                # Before Python 3.13, a frame may have a copy of its variables, which this access updates.
-                _ = frame.f_locals
         entry = entry.tb_next
 
 
 def level_of_program() -> int:
     """Return the `stacklevel` with which a warning of the calling function names the program's call of pytikv."""
-    # `skip_file_prefixes` of `warnings.warn` does this from Python 3.12 on.
     frame, level = sys._getframe(1), 1
     while frame.f_back is not None and frame.f_globals.get("__name__", "").startswith(_OWN_MODULES):
         frame, level = frame.f_back, level + 1

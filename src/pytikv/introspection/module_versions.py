@@ -130,7 +130,7 @@ def _parse(source: bytes, package: str) -> _Outline:
         tree = ast.parse(importlib.util.decode_source(source))
         digest = hashlib.sha256(ascii(ast.unparse(tree)).encode()).hexdigest()
         return _Outline(digest, sorted(set(_imports(tree, package))), len(source))
-    except (SyntaxError, ValueError, RecursionError):
+    except SyntaxError, ValueError, RecursionError:
         return _Outline(hashlib.sha256(source).hexdigest())
 
 

@@ -54,7 +54,7 @@ def _definition(code: types.CodeType, tree: ast.Module) -> list[ast.AST]:
     starts = [(line, column or 0) for line, _, column, end in code.co_positions() if line and end]
     lambdas = [node for node in ast.walk(tree) if isinstance(node, ast.Lambda) and node.lineno == code.co_firstlineno]
     if not starts:
-        # Python 3.12 has no position for a body that is a constant.
+        # A body that is a constant may have no position.
         lambdas = [node for node in lambdas if getattr(node.body, "value", ...) == code.co_consts[-1]] or lambdas
     lambdas.sort(key=lambda node: node.col_offset)
     return [*[node for node in lambdas if all((node.lineno, node.col_offset) <= start for start in starts)][-1:]]

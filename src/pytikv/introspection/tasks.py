@@ -1,7 +1,8 @@
 """Tells whose code an asyncio task runs, and whether one task is waiting for another.
 
-asyncio has no public way to ask the latter before Python 3.14. But whatever waits for a future has given it a callback,
-and the callbacks of asyncio itself lead to the waiting task. With a callback of any other form, the answer is no.
+Whatever waits for a future has given it a callback, and the callbacks of asyncio itself lead to the waiting task. With
+a callback of any other form, the answer is no. asyncio's public call graph would not do, because it counts the parent
+of a task group as waiting while the group's block still runs.
 """
 
 from __future__ import annotations

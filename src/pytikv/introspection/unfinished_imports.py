@@ -9,7 +9,7 @@ This covers only modules that pytikv may need. A module of the program can do an
 never finish, and must not run twice.
 
 Python has no public way to tell which thread imports a module, or to free its lock. The locks are a private part of
-`importlib`, with the same form in CPython 3.11 to 3.14. If they are missing or have another form, this module does
+`importlib`, with the same form in CPython 3.14 and 3.15. If they are missing or have another form, this module does
 nothing, the rest of the handling of forks still works, and the tests of this module fail.
 """
 
@@ -59,7 +59,7 @@ def of_other_threads() -> list[str]:
     """Return the names of the modules whose locks other threads hold."""
     try:
         return [name for name, reference in _locks.copy().items() if _may_be_needed(name) and _is_foreign(reference())]
-    except (AttributeError, TypeError):
+    except AttributeError, TypeError:
         # The locks have another form. An error would keep the child from closing what it has inherited.
         return []
 

@@ -289,7 +289,7 @@ def _annotations_of(cls: type) -> dict[str, object]:
     try:
         annotations = inspect.get_annotations(cls)
     except NameError:
-        # From Python 3.14 on, they may have names that only type checkers import.
+        # They may have names that only type checkers import.
         return {}
     return {name: _type_outline(hint, cls.__module__) for name, hint in annotations.items()}
 

@@ -82,7 +82,7 @@ def decode(key: bytes, value: bytes, read: Callable[[Mapping[str, Any]], T]) -> 
     """Unwrap a stored value, and convert its JSON object with `read`. Raises StorageError."""
     try:
         return read(json.loads(value)["job"])
-    except (ValueError, TypeError, LookupError):
+    except ValueError, TypeError, LookupError:
         raise StorageError(f"the reserved key {format_key(key)} does not belong to a job: delete it") from None
 
 

@@ -144,7 +144,7 @@ class FileLedger(MemoryLedger):
             if first.get("format", FORMAT) == FORMAT:
                 parts = {part.number: part for part in map(JobPart.from_json, map(json.loads, lines[1:]))}
                 return State(Record.from_json(first), [parts[number] for number in sorted(parts)])
-        except (ValueError, TypeError, LookupError, AttributeError):
+        except ValueError, TypeError, LookupError, AttributeError:
             raise InvalidArgument(
                 f"{self._path} is not a progress file of pytikv: delete it, or choose another file"
             ) from None

@@ -218,8 +218,7 @@ class _ExecutorPool(ABC):
         self._heard_at = self._rt.now()
 
     def stop(self) -> None:
-        # A broken executor fails its tasks itself. In Python 3.11, a cancelled task keeps such an executor from ending
-        # its processes.
+        # A broken executor fails its tasks itself.
         if self._is_broken or not self._can_cancel:
             return
         for future in list(self._futures):
@@ -313,7 +312,7 @@ class _ProcessPool(_ExecutorPool):
 
 def shares_memory(executor: Executor | None) -> bool:
     """Return True if the executor runs its tasks in this interpreter, so that nothing is pickled."""
-    # In Python 3.14, InterpreterPoolExecutor is a subclass of ThreadPoolExecutor.
+    # InterpreterPoolExecutor is a subclass of ThreadPoolExecutor. A Python without subinterpreters lacks it.
     interpreters: Any = getattr(concurrent.futures, "InterpreterPoolExecutor", ())
     return executor is None or (isinstance(executor, ThreadPoolExecutor) and not isinstance(executor, interpreters))
 

@@ -24,7 +24,7 @@ R = TypeVar("R", bound=Resource)
 T = TypeVar("T")
 
 
-def _each(generator: AsyncGenerator[T, None]) -> Iterator[T]:
+def _each(generator: AsyncGenerator[T]) -> Iterator[T]:
     """Iterate over an asynchronous generator that never waits for an event loop."""
     try:
         while True:

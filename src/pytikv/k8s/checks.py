@@ -83,7 +83,7 @@ def faults_of(raw: Mapping[str, Any], kind: str) -> list[Fault]:
     """Return everything that the operator would refuse in an object."""
     try:
         return list(_group_faults(raw, kind) if kind in _MANAGED else _cluster_faults(raw))
-    except (AttributeError, TypeError):
+    except AttributeError, TypeError:
         # A field has the wrong type. The API server refuses that, and names the field.
         return []
 

@@ -225,7 +225,7 @@ class AsyncOperatorClient:
             await self.resources(kind).get(name)
         except Forbidden:
             return None
-        except (NotFound, NotInstalled):
+        except NotFound, NotInstalled:
             return False
         return True
 

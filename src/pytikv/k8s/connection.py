@@ -35,7 +35,7 @@ class _Login(httpx2.Auth):
         self._context = context
         self._loaded: Secrets | None = None
 
-    def sync_auth_flow(self, request: httpx2.Request) -> Generator[httpx2.Request, httpx2.Response, None]:
+    def sync_auth_flow(self, request: httpx2.Request) -> Generator[httpx2.Request, httpx2.Response]:
         """Authorize a request, and again after a 401."""
         secrets = self._login.get()
         self._use(request, secrets)

@@ -182,7 +182,7 @@ def _id_token(provider: AuthProvider, source: str) -> str:
     try:
         claims = json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))
         is_valid = claims["exp"] > time.time()
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         is_valid = False
     if not is_valid:
         raise ConfigError(

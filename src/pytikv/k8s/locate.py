@@ -289,7 +289,7 @@ class Routed(Redirected):
         timeout = min(deadline - self._rt.now(), _CHECK_S)
         try:
             await self._rt.run_blocking(functools.partial(forwarder.check, host, port, timeout))
-        except (Forbidden, ConfigError):
+        except Forbidden, ConfigError:
             raise
         except TikvError as error:
             raise OSError(f"the port-forward failed: {error}") from error

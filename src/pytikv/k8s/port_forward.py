@@ -215,7 +215,7 @@ async def _read_refusal(response: Response) -> None:
 
 
 @contextlib.asynccontextmanager
-async def _websocket(http: AsyncHttp, request: Request) -> AsyncGenerator[websockets.AsyncWebSocketSession, None]:
+async def _websocket(http: AsyncHttp, request: Request) -> AsyncGenerator[websockets.AsyncWebSocketSession]:
     options = arguments(http.access, request)
     opening = http.client.websocket(
         request.path,

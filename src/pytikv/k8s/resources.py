@@ -102,7 +102,7 @@ class AsyncResources(Generic[R]):
     async def _page(self, params: Mapping[str, str]) -> Page:
         return read(self.http.access, _PAGES.decode, await self._send("GET", self._path(), params))
 
-    async def _pages(self, labels: Selector, fields: Selector) -> AsyncGenerator[Page, None]:
+    async def _pages(self, labels: Selector, fields: Selector) -> AsyncGenerator[Page]:
         params = {"limit": str(_PAGE), **_selectors(labels, fields)}
         while True:
             page = await self._page(params)
@@ -118,7 +118,7 @@ class AsyncResources(Generic[R]):
         fields: Selector = None,
         resource_version: str | None = None,
         timeout: float | None = None,
-    ) -> AsyncGenerator[Event[R], None]:
+    ) -> AsyncGenerator[Event[R]]:
         """Yield changes for `timeout` seconds: those after `resource_version`, or first all existing objects.
 
         The server may end the watch earlier. Raises Expired if `resource_version` is too old: then list the objects
@@ -132,7 +132,7 @@ class AsyncResources(Generic[R]):
 
     async def _raw_events(
         self, labels: Selector, fields: Selector, resource_version: str | None, timeout: float
-    ) -> AsyncGenerator[RawEvent, None]:
+    ) -> AsyncGenerator[RawEvent]:
         """Like `watch`, but with bookmarks and undecoded objects."""
         until = monotonic() + timeout
         params = {"watch": "true", "allowWatchBookmarks": "true", "timeoutSeconds": str(max(1, round(timeout)))}
@@ -235,7 +235,7 @@ class AsyncResources(Generic[R]):
             return
         try:
             known = faults_of((await self.get(name)).raw, self.kind.kind)
-        except (NotFound, Forbidden):
+        except NotFound, Forbidden:
             known = []
         check_object(changed, self.kind.kind, known)
 

@@ -69,7 +69,7 @@ class Http(ABC):
         """Send a request and return the body of the response."""
         return b"".join([chunk async for chunk in self._body(request)])
 
-    async def lines(self, request: Request) -> AsyncGenerator[bytes, None]:
+    async def lines(self, request: Request) -> AsyncGenerator[bytes]:
         """Send a GET request and yield the lines of the response. `timeout` limits the time between two lines.
 
         An incomplete last line means a lost connection and is dropped.
@@ -83,7 +83,7 @@ class Http(ABC):
                     parts.clear()
                 parts.append(rest)
 
-    async def _body(self, request: Request) -> AsyncGenerator[bytes, None]:
+    async def _body(self, request: Request) -> AsyncGenerator[bytes]:
         """Send a request until it is accepted, and yield the body of the response as it arrives."""
         until = monotonic() + request.timeout
         while True:
@@ -160,7 +160,7 @@ def arguments(access: Access, request: Request) -> dict[str, Any]:
 
 
 @contextlib.contextmanager
-def translated(access: Access, request: Request) -> Generator[None, None, None]:
+def translated(access: Access, request: Request) -> Generator[None]:
     """Convert httpx2's errors to pytikv's."""
     outcome = Outcome.UNDETERMINED if request.is_write else Outcome.NOT_APPLIED
     try:

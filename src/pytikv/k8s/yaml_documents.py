@@ -107,7 +107,7 @@ def _load(path: Path, most: int | None) -> list[Any]:
         raise ConfigError(f"{path} {error}") from None
     except yaml.YAMLError as error:
         raise ConfigError(f"{path} is not YAML: {_problem(error)}") from None
-    except (ValueError, LookupError, OverflowError):
+    except ValueError, LookupError, OverflowError:
         # PyYAML raises these for a scalar such as `!!int x`. Their messages quote the file.
         raise ConfigError(f"{path} is not YAML: a value does not fit its type") from None
 

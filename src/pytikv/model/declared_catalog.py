@@ -7,9 +7,9 @@ then uses the catalog of `binding.rows`.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from pytikv._support.properties import cached_property
 from pytikv.calls.current import import_for_call
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import snapshot_at

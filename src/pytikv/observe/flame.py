@@ -107,7 +107,7 @@ def for_stream(text: str, stream: object) -> str:
     """Redraw the bars of a text in ASCII if the stream's `encoding` lacks them, as that of a pipe on Windows does."""
     try:
         _EIGHTHS.encode(getattr(stream, "encoding", None) or "utf-8")
-    except (UnicodeEncodeError, LookupError):
+    except UnicodeEncodeError, LookupError:
         return text.translate(_IN_ASCII)
     return text
 

@@ -106,7 +106,7 @@ def _dump(fields: Mapping[str, Any]) -> str:
 def _timestamp(created: float) -> str:
     try:
         return datetime.fromtimestamp(created, UTC).isoformat(timespec="microseconds").replace("+00:00", "Z")
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return "1970-01-01T00:00:00.000000Z"
 
 

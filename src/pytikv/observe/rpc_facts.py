@@ -95,7 +95,7 @@ def server_time(rpc: str, answer: bytes) -> ServerTime | None:
     try:
         details = envelope.find_field(answer, number)
         return None if details is None else _times(kvrpcpb.ExecDetailsV2.FromString(details))
-    except (envelope.EnvelopeError, DecodeError):
+    except envelope.EnvelopeError, DecodeError:
         return None
 
 

@@ -357,7 +357,7 @@ def as_step(
     detail: Any = None,
 ) -> CoroutineType[Any, Any, T]:
     """Wrap `coroutine` as a step of the current call. Without sinks, the argument is returned unchanged."""
-    # No argument is keyword-only, because CPython 3.11 does not specialize the calls of such a function.
+    # No argument is keyword-only, because CPython does not specialize the calls of such a function.
     record = current_record()
     if record is None:
         return coroutine  # type: ignore[return-value]  # a native coroutine

@@ -3,7 +3,8 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -68,7 +69,7 @@ class ListResourceGroupsRequest(_message.Message):
     KEYSPACE_ID_FIELD_NUMBER: _ClassVar[int]
     with_ru_stats: bool
     keyspace_id: KeyspaceIDValue
-    def __init__(self, with_ru_stats: bool = ..., keyspace_id: _Optional[_Union[KeyspaceIDValue, _Mapping]] = ...) -> None: ...
+    def __init__(self, with_ru_stats: _Optional[bool] = ..., keyspace_id: _Optional[_Union[KeyspaceIDValue, _Mapping]] = ...) -> None: ...
 
 class ListResourceGroupsResponse(_message.Message):
     __slots__ = ("error", "groups")
@@ -86,7 +87,7 @@ class GetResourceGroupRequest(_message.Message):
     resource_group_name: str
     with_ru_stats: bool
     keyspace_id: KeyspaceIDValue
-    def __init__(self, resource_group_name: _Optional[str] = ..., with_ru_stats: bool = ..., keyspace_id: _Optional[_Union[KeyspaceIDValue, _Mapping]] = ...) -> None: ...
+    def __init__(self, resource_group_name: _Optional[str] = ..., with_ru_stats: _Optional[bool] = ..., keyspace_id: _Optional[_Union[KeyspaceIDValue, _Mapping]] = ...) -> None: ...
 
 class GetResourceGroupResponse(_message.Message):
     __slots__ = ("error", "group")
@@ -162,7 +163,7 @@ class TokenBucketRequest(_message.Message):
     is_background: bool
     is_tiflash: bool
     keyspace_id: KeyspaceIDValue
-    def __init__(self, resource_group_name: _Optional[str] = ..., ru_items: _Optional[_Union[TokenBucketRequest.RequestRU, _Mapping]] = ..., raw_resource_items: _Optional[_Union[TokenBucketRequest.RequestRawResource, _Mapping]] = ..., consumption_since_last_request: _Optional[_Union[Consumption, _Mapping]] = ..., is_background: bool = ..., is_tiflash: bool = ..., keyspace_id: _Optional[_Union[KeyspaceIDValue, _Mapping]] = ...) -> None: ...
+    def __init__(self, resource_group_name: _Optional[str] = ..., ru_items: _Optional[_Union[TokenBucketRequest.RequestRU, _Mapping]] = ..., raw_resource_items: _Optional[_Union[TokenBucketRequest.RequestRawResource, _Mapping]] = ..., consumption_since_last_request: _Optional[_Union[Consumption, _Mapping]] = ..., is_background: _Optional[bool] = ..., is_tiflash: _Optional[bool] = ..., keyspace_id: _Optional[_Union[KeyspaceIDValue, _Mapping]] = ...) -> None: ...
 
 class TokenBucketsResponse(_message.Message):
     __slots__ = ("error", "responses")

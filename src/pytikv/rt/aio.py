@@ -81,7 +81,7 @@ def _creator_of_futures(own: asyncio.AbstractEventLoop) -> Callable[[], asyncio.
         if not is_same_process[0]:
             notice_fork()
             _refuse_after_fork()
-        # The future looks up the running loop. To do that twice would cost a system call in Python 3.11.
+        # The future looks up the running loop. This function need not do that again.
         future: asyncio.Future[Any] = new_future()
         if future.get_loop() is not own:
             raise _wrong_loop(own)

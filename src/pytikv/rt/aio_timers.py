@@ -17,7 +17,7 @@ from typing import Final
 from pytikv.rt.clock import is_frozen, monotonic
 
 _TICK_S = time.get_clock_info("monotonic").resolution
-"""asyncio runs a timer up to two ticks of this clock early. On Windows before Python 3.13, a tick is 16 ms."""
+"""asyncio runs a timer up to two ticks of this clock early."""
 _NEGLIGIBLE_S: Final = 0.001
 
 

@@ -33,8 +33,7 @@ if sys.platform == "win32":
         return partial(getattr(importlib.util.module_from_spec(time.__spec__), name))
 
     def _running_clock() -> Callable[[], float]:
-        # Before Python 3.13, `time.monotonic` ticks only every 16 ms, so most requests would seem to take no time.
-        return _original("perf_counter")
+        return _original("monotonic")
 
     def _system_clock() -> Callable[[], float]:
         return _original("time")
@@ -62,7 +61,7 @@ system_time: Final = _system_clock()
 """Returns the Unix time, even while a test mocks `time.time`. Unlike `monotonic`, it runs during a suspension."""
 
 monotonic: Final = _running_clock()
-"""Returns the seconds of the real `time.monotonic`, or on Windows of `time.perf_counter`."""
+"""Returns the seconds of the real `time.monotonic`."""
 
 ambient_clock: Final[ContextVar[Callable[[], float]]] = ContextVar("pytikv_clock", default=monotonic)
 """Returns the current time. Only simulations set this variable, in the context of their tasks."""

@@ -1,8 +1,8 @@
 """Protects calls into native code that release the GIL while the program exits.
 
-When the interpreter shuts down, CPython (up to 3.13) ends every daemon thread that asks for the GIL. Inside C++ or Rust
-code, that aborts the whole process. So such calls go through `guarded`: the program waits for running calls before it
-exits, and a thread that starts another call then ends silently.
+When the interpreter shuts down, CPython stops every daemon thread that asks for the GIL. Inside C++ or Rust code, such
+a thread may still use a database that the exit closes. So such calls go through `guarded`: the program waits for
+running calls before it exits, and a thread that starts another call then ends silently.
 """
 
 from __future__ import annotations

@@ -179,11 +179,6 @@ class FaultProxy:
         return self._no_faults if port in self._spared else self._faults
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        # The asyncio of Python 3.11 would log a cancellation as an error.
-        with contextlib.suppress(asyncio.CancelledError):
-            await self._forward(reader, writer)
-
-    async def _forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.connections += 1
         _, port = writer.get_extra_info("peername") or ("", 0)
         try:
@@ -192,7 +187,7 @@ class FaultProxy:
             if self._faults_of(port).refusing:
                 raise ConnectionRefusedError
             upstream_reader, upstream = await asyncio.open_connection(*self._target)
-        except (OSError, asyncio.CancelledError):
+        except OSError, asyncio.CancelledError:
             _abort(writer)
             return
         faults = self._faults_of(port)

@@ -119,7 +119,7 @@ class SocketTransport:
             return self._enqueue(data)
         try:
             sent = self._send(data, _NOW)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             sent = 0
         except OSError as error:
             pass_interrupt()
@@ -170,7 +170,7 @@ class SocketTransport:
             self._set_slice(min(0.75 * timeout, _SLICE_S))
         try:
             data = self._recv(READ_BYTES)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             return b""
         except OSError as error:
             pass_interrupt()
@@ -194,7 +194,7 @@ class SocketTransport:
             return False
         try:
             data = self._recv(self._read_bytes, _RECEIVE_NOW)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             return False
         except OSError as error:
             pass_interrupt()
@@ -215,7 +215,7 @@ class SocketTransport:
             data = queue[0]
             try:
                 sent = self._send(data, _NOW)
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 return
             except OSError as error:
                 pass_interrupt()

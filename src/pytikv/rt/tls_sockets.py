@@ -56,7 +56,7 @@ class TlsSocketTransport(SocketTransport):
         if self._established and not self.closed and not self._closing:
             try:
                 self._tls.unwrap()
-            except (ssl.SSLError, OSError):
+            except ssl.SSLError, OSError:
                 pass_interrupt()
                 # TLS wants the peer's response, but we do not wait for it.
                 self._pump()

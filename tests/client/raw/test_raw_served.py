@@ -404,7 +404,7 @@ kv.close()
 print("done")
 """
     with serving("1") as server:
-        # Python 3.12 and later warn of every fork of a process with threads, which is the case here.
+        # Python warns of every fork of a process with threads, which is the case here.
         warnings = ["-W", "error", "-W", "ignore:This process:DeprecationWarning"]
         command = [sys.executable, *warnings, "-c", code, server.url]
         done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)

@@ -68,7 +68,7 @@ def test_bulkhead_behaves_like_its_model(limit, max_queue, steps):
         try:
             if not bulkhead.try_enter(who):
                 await bulkhead.enter(who, rt.now() + 1e6)
-        except (QueueFull, rt.Cancelled):
+        except QueueFull, rt.Cancelled:
             refused.add(who)
             raise
         inside.append(who)

@@ -5,12 +5,23 @@ import datetime
 import enum
 import functools
 import types
-from typing import Annotated, Any, Final, Generic, Literal, NamedTuple, NewType, Protocol, TypedDict, TypeVar
+from typing import (
+    Annotated,
+    Any,
+    Final,
+    Generic,
+    Literal,
+    NamedTuple,
+    NewType,
+    Protocol,
+    TypeAliasType,
+    TypedDict,
+    TypeVar,
+)
 
 import msgspec
 import pydantic
 from google.protobuf import descriptor_pb2
-from typing_extensions import TypeAliasType
 
 from pytikv.model.records import hints
 from pytikv.model.records.allowlists import _is_read_method, has_plain_defaults, runs_code

@@ -38,7 +38,7 @@ class Forum:
 def is_refused(write, *args):
     try:
         write(*args)
-    except (ReferenceViolation, RowExists, UniqueViolation):
+    except ReferenceViolation, RowExists, UniqueViolation:
         return True
     return False
 

@@ -124,7 +124,7 @@ class Changing(Seats):
                     for _ in range(rng.randint(1, 3)):
                         await self._change(txn, rng)
                 self.done += 1
-            except (TikvError, CommitUndetermined):
+            except TikvError, CommitUndetermined:
                 pass
             await rt.sleep(rng.random() * 0.1)
 

@@ -64,7 +64,7 @@ def verdict(in_python, value, given):
     """Return Python's result, or None if it raises."""
     try:
         return in_python(value, given)
-    except (TypeError, AttributeError, ValueError):
+    except TypeError, AttributeError, ValueError:
         return None
 
 

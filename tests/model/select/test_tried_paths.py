@@ -135,7 +135,7 @@ def test_a_has_about_one_row_does_not_depend_on_a_short_busy_subquery(db, new_pr
 def outcome(call, db):
     try:
         return call(db)
-    except (RowError, TypeError):
+    except RowError, TypeError:
         return "raises"
 
 

@@ -253,8 +253,8 @@ def test_a_sweep_corrects_the_entries_of_a_release_that_ignores_the_index(db, at
     table = logins(unique=[], **options)
     db.run(table.put_many, [Login(key, None, at(20)) for key in range(4)])
     with db.begin() as txn:
-        for key, until in enumerate([at(40), None, at(-99)]):
-            made = encoded_row(table, Login(key, None, until))
+        for key, expiry in enumerate([at(40), None, at(-99)]):
+            made = encoded_row(table, Login(key, None, expiry))
             txn.put(made.row_key, made.puts[made.row_key])
         txn.delete(encoded_row(table, Login(3)).row_key)
     at.now = 30

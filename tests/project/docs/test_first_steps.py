@@ -77,8 +77,7 @@ def test_the_extra_all_brings_what_any_part_needs():
     assert {"demo", "backup", "arrow"} <= asked_for
     assert asked_for - {extra for name, extra in installed_by("all") if name == "pytikv"} == set()
     statements = re.findall(r"^ *(?:import (\w+)[\w.]*(?: as \w+)?(?:$|  #)|from (\w+)[\w.]* import )", source, re.M)
-    # annotationlib is in the standard library from Python 3.14 on.
-    imported = {plain or partial for plain, partial in statements} - {"annotationlib"}
+    imported = {plain or partial for plain, partial in statements}
     assert missing_from("all", imported - OF_THE_USER) == set()
 
 

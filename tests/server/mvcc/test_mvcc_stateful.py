@@ -161,7 +161,7 @@ class MvccMachine(RuleBasedStateMachine):
         expected = self.model.read(key, ts, ReadRules(rules.isolation, rules.resolved_locks))
         try:
             found = read_version(reader, memcomparable.encode(key), ts, rules, need_commit_ts=True)
-        except (KeyIsLocked, WriteConflictError):
+        except KeyIsLocked, WriteConflictError:
             assert expected in ("locked", "conflict")
             return
         if found is None:

@@ -6,11 +6,11 @@ import contextlib
 import itertools
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from functools import cached_property
 from typing import Any
 
 from msgspec.structs import replace
 
-from pytikv._support.properties import cached_property
 from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.folder.documents import Paged, find_manifest, read_page, read_plan, size_problem
 from pytikv.backup.folder.encryption import Identity

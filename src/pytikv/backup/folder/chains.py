@@ -80,7 +80,7 @@ class Chains(NamedTuple):
     def __reduce__(self) -> tuple[Any, ...]:
         return _in_worker, tuple(self)
 
-    def steps(self, piece: Piece, read: ReadSpan) -> Generator[BlockOutcome, None, None]:
+    def steps(self, piece: Piece, read: ReadSpan) -> Generator[BlockOutcome]:
         """Save the remainder of a region, and yield the progress. `piece.detail` must be its `RegionRemainder`."""
         rest: Span | None = piece.span
         region, first, found = piece.detail
@@ -99,7 +99,7 @@ class Chains(NamedTuple):
     def _examine(self, name: str) -> BackupPart | None:
         try:
             return unpack(name, self.folder.read(name, MAX_PART_BYTES), self.backup_id)[0]
-        except (ValueError, BackupDamaged):
+        except ValueError, BackupDamaged:
             return None
 
     def _extend(self, region: int, number: int, rest: Span, read: ReadSpan) -> Iterator[BlockOutcome]:

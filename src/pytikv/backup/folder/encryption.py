@@ -77,7 +77,7 @@ class Identity:
             self._keys = _secret_keys(text.encode() if is_key else _read(text))
         except OSError as error:
             raise InvalidArgument(f"cannot read the identity file {text!r}: {error.strerror}") from None
-        except (ValueError, _pyrage().IdentityError):
+        except ValueError, _pyrage().IdentityError:
             raise InvalidArgument(
                 f"{'the identity' if is_key else text} is neither an age identity ({_SECRET}1...) "
                 "nor a private SSH key without a passphrase"

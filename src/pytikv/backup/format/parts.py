@@ -12,6 +12,7 @@ import operator
 import re
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator
+from functools import cached_property
 from typing import Annotated, Final
 
 import msgspec
@@ -62,14 +63,10 @@ class Block(msgspec.Struct, array_like=True, dict=True):
     values: Annotated[list[bytes], _COLUMN]
     expires: Annotated[list[Count], _COLUMN]
 
-    @property
+    @cached_property
     def size(self) -> int:
         """The total size of the keys and values. It is cached, so do not add pairs after reading it."""
-        # Unlike `cached_property` in Python 3.11, this takes no lock that all blocks share.
-        known: dict[str, int] = vars(self)
-        if "size" not in known:
-            known["size"] = sum(map(len, self.keys)) + sum(map(len, self.values))
-        return known["size"]
+        return sum(map(len, self.keys)) + sum(map(len, self.values))
 
     @property
     def expiring(self) -> int:

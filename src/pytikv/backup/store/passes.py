@@ -25,7 +25,7 @@ from pytikv.jobs.pools import check_workers_blocking, shares_memory
 from pytikv.jobs.slices import TimeSlice
 from pytikv.rt.clock import monotonic
 
-Steps = Generator[BlockOutcome, None, None]
+Steps = Generator[BlockOutcome]
 Pass = Callable[[Sequence[Store], Piece], Steps]
 
 _THREAD_SLICE_S: Final = 0.25

@@ -6,10 +6,10 @@ import contextlib
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
 from pathlib import Path
 from typing import Any, Final, TypeVar, cast
 
-from pytikv._support.properties import cached_property
 from pytikv.backup.errors import BackupError
 from pytikv.backup.format.manifests import Origin
 from pytikv.backup.markers import RESERVED

@@ -157,7 +157,7 @@ class ConnectionPool:
             answer = health.HealthCheckResponse.FromString(data)
         except RpcError as error:
             return error.status == Status.UNIMPLEMENTED
-        except (ConnectionFailed, DeadlineExceeded, Overloaded, DecodeError):
+        except ConnectionFailed, DeadlineExceeded, Overloaded, DecodeError:
             return False
         return answer.status == health.HealthCheckResponse.SERVING
 

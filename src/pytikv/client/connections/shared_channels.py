@@ -125,7 +125,7 @@ class SharedChannels:
         try:
             channel = await self.connector.connect(state, self._rt.now() + self._settings.connect_timeout_s)
             state.channels = [*state.channels, channel]
-        except (ConnectionFailed, Overloaded, ClientClosed):
+        except ConnectionFailed, Overloaded, ClientClosed:
             # The present channels suffice. The next attempt comes when they are busy again.
             pass
         finally:

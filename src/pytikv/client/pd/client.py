@@ -476,7 +476,7 @@ class PdClient:
         except RpcError as error:
             if error.status == Status.UNIMPLEMENTED:
                 self._queries = None
-        except (ConnectionFailed, Overloaded, TimeoutError, ServerError, OtherCluster):
+        except ConnectionFailed, Overloaded, TimeoutError, ServerError, OtherCluster:
             pass_interrupt()
         return None
 

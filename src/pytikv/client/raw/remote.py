@@ -14,10 +14,9 @@ from __future__ import annotations
 import contextlib
 import operator
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final, Generic
 
-from pytikv._support.properties import cached_property
 from pytikv.calls.outcome import WriteCount, count_writes
 from pytikv.client.arguments import refused_family
 from pytikv.client.connections import rpcs

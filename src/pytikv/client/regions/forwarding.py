@@ -64,7 +64,7 @@ async def reaches(pool: AnyPool, store_id: int, way: str, until: float) -> bool:
         channel = await pool.channel(way, until)
         data = await channel.unary(KV_SCAN_LOCK.path, request.SerializeToString(), deadline=until)
         return not KV_SCAN_LOCK.read(data).region_error.HasField("store_not_match")
-    except (TikvError, RpcError):
+    except TikvError, RpcError:
         return False
 
 

@@ -42,7 +42,7 @@ async def probe_leader(
         try:
             channel = await channel_to(peer.store_id)
             data = await channel.unary(b"/tikvpb.Tikv/KvScanLock", request.SerializeToString(), deadline=deadline)
-        except (TikvError, RpcError, OSError, TimeoutError):
+        except TikvError, RpcError, OSError, TimeoutError:
             pass_interrupt()
             return False
         return not kvrpcpb.ScanLockResponse.FromString(data).HasField("region_error")

@@ -14,10 +14,10 @@ own request with metadata.
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Sequence
+from functools import cached_property
 from typing import Any, Final, TypeVar, overload
 
 from pytikv._support.interrupts import pass_interrupt
-from pytikv._support.properties import cached_property
 from pytikv.calls.current import Ambient, current_ambient, end_of_call
 from pytikv.client.connections.backoff import TIKV_RPC
 from pytikv.client.connections.middleware import AnyChannel, AnyPool

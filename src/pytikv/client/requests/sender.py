@@ -125,7 +125,7 @@ class RequestSender(FailureHandler):
         context = self._contexts.make(region.meta, leader, deadline - now, extra, call.context)
         try:
             channel = await self._pool.channel(leader.store.way, deadline)
-        except (ConnectionFailed, StillQueued):
+        except ConnectionFailed, StillQueued:
             return False
         return channel.post(rpc.slot, context + body, deadline, tell)
 

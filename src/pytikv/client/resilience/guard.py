@@ -441,7 +441,7 @@ def _is_busy(answer: bytes) -> bool:
     try:
         size, start = read_varint(answer, 1, len(answer))
         error = errorpb.Error.FromString(answer[start : start + size])
-    except (DecodeError, EnvelopeError, UnicodeDecodeError):
+    except DecodeError, EnvelopeError, UnicodeDecodeError:
         return False
     return error.HasField("server_is_busy")
 

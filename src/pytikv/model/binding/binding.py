@@ -7,9 +7,9 @@ import functools
 import logging
 import weakref
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
 from typing import Any, Final, TypeVar
 
-from pytikv._support.properties import cached_property
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader, backend_of
 from pytikv.errors import TransactionAborted

@@ -9,12 +9,12 @@ import contextlib
 import enum
 import typing
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
 from typing import Any, Final, TypeVar
 
 import msgspec
 
 from pytikv._support.interrupts import pass_interrupt
-from pytikv._support.properties import cached_property
 from pytikv.model.binding.translation import (
     AmbiguousElementError,
     Context,

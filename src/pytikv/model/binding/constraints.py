@@ -109,7 +109,7 @@ class _MemberTypes:
         for field in self._fields:
             try:
                 hint = hint_of(field.written_type, _exact)
-            except (TypeError, ValueError):
+            except TypeError, ValueError:
                 self._slow.append(field)
             else:
                 members.append((field.name, hint, None) if _may_be_lacking(field) else (field.name, hint))

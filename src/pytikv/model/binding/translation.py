@@ -16,11 +16,11 @@ import functools
 import operator
 import types
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from pytikv._support.properties import cached_property
 from pytikv.model.records.decoders import new_decoder
 from pytikv.model.records.renames import resolved, with_old_names
 from pytikv.model.schema.definition.fields import Field, Record, definitions_in

@@ -76,7 +76,7 @@ def holds(left: Any, symbol: str, right: Any) -> bool:
     """Apply the operator `symbol` to two normalized values. Return False if they cannot be compared."""
     try:
         return bool(_OPERATORS[symbol](left, right))
-    except (TypeError, ValueError, decimal.InvalidOperation):
+    except TypeError, ValueError, decimal.InvalidOperation:
         return False
 
 

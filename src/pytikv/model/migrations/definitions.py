@@ -125,7 +125,7 @@ def checked_value(field: fields.Field, option: str, value: object) -> tuple[Any,
         return ()
     try:
         held = with_field_names(field.type, as_json(value), reverse=True)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise SchemaError(f"{option}= of the field {field.name!r} must be a constant, not {value!r}") from None
     if fault := fault_of(field.type, held):
         reason = f"{'.'.join(fault.path) or 'it'} {fault.reason}"

@@ -113,7 +113,7 @@ def _records_in(hint: object) -> Iterator[ClassView]:
         # A class with hints that cannot be resolved is decoded by pydantic, or not at all.
         try:
             found = view_of(arm)
-        except (NameError, TypeError):
+        except NameError, TypeError:
             continue
         if found is not None:
             yield found

@@ -21,10 +21,10 @@ import operator
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 from pytikv._support.dates import datetime
-from pytikv._support.properties import cached_property
 from pytikv.calls.iterators import take_all
 from pytikv.errors import ConfigError
 from pytikv.model.errors import RowError, shown

@@ -9,9 +9,9 @@ from __future__ import annotations
 import itertools
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
+from functools import cached_property
 from typing import Any, Final
 
-from pytikv._support.properties import cached_property
 from pytikv.introspection.libraries import pydantic_schema
 from pytikv.model.errors import shown
 from pytikv.model.records.fields import view_of

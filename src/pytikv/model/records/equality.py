@@ -88,7 +88,7 @@ class Comparer:
             for name in self._nested:
                 if not self._is_equal_part(getattr(given, name), getattr(back, name)):
                     return False
-        except (AttributeError, ArithmeticError):  # a field that was never set, or a signaling NaN
+        except AttributeError, ArithmeticError:  # a field that was never set, or a signaling NaN
             return False
         return True
 
@@ -111,7 +111,7 @@ class Comparer:
         """Return the first field in which the decoded record `back` differs from `given`, or None."""
         try:
             doubtful = self._nested if self._simple(given) == self._simple(back) else self.hints
-        except (AttributeError, ArithmeticError):  # a field that was never set, or a signaling NaN
+        except AttributeError, ArithmeticError:  # a field that was never set, or a signaling NaN
             doubtful = self.hints
         for name, hint in doubtful.items():
             old, new = getattr(given, name, _MISSING), getattr(back, name, _MISSING)
@@ -136,7 +136,7 @@ def _is_replaced_by_hook(record: Any, name: str, value: Any) -> bool:
     object.__setattr__(trial, name, copy.deepcopy(value))
     try:
         trial.__post_init__()
-    except (AttributeError, LookupError, TypeError, ValueError):
+    except AttributeError, LookupError, TypeError, ValueError:
         return False
     return not is_kept(value, getattr(trial, name))
 

@@ -124,7 +124,7 @@ def property_of(cls: type, name: Any) -> tuple[Field, Callable[[Any], Any]] | No
         return None
     try:
         hint = typing.get_type_hints(found.fget, include_extras=True).get("return", Any)
-    except (NameError, TypeError):
+    except NameError, TypeError:
         # The hint has a name that only type checkers import.
         hint = Any
     return Field(name, hint, classes_of(hint)), found.fget

@@ -160,7 +160,7 @@ def member_hints(arm: Any) -> dict[str, Any]:
     try:
         # A declaration asks dozens of times. A generic class with arguments has no place for a cache.
         hints = _hints_of_class(cls) if arm is cls and is_record(cls) else resolved_hints(arm)
-    except (NameError, TypeError):
+    except NameError, TypeError:
         # pydantic also finds names that are local to a function.
         hints = {}
     return {name: hints.get(name, Any) for name in names}

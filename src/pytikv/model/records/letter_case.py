@@ -20,7 +20,7 @@ _FINAL_SIGMA: Final = "\N{GREEK SMALL LETTER FINAL SIGMA}"
 
 
 def lower(text: str) -> str:
-    """Return what `str.lower` returns in Python 3.11."""
+    """Return what `str.lower` returns with Unicode 14.0."""
     if _IS_NATIVE or text.isascii():
         return str.lower(text)
     if _SIGMA in text:
@@ -29,7 +29,7 @@ def lower(text: str) -> str:
 
 
 def casefold(text: str) -> str:
-    """Return what `str.casefold` returns in Python 3.11."""
+    """Return what `str.casefold` returns with Unicode 14.0."""
     if _IS_NATIVE or text.isascii():
         return str.casefold(text)
     return text.translate(_mapping(LOWER, FOLDED))

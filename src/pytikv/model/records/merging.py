@@ -139,7 +139,7 @@ class Merger:
         """Split an encoded map or list into its still encoded items. Return None for any other value."""
         try:
             return self._decode(raw)
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             return None
 
     def _map(self, stored: Members, before: Members, after: Members, is_named: bool) -> Members:

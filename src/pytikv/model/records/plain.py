@@ -19,12 +19,12 @@ import sys
 import typing
 import zoneinfo
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import cached_property
 from typing import Any, Final
 
 import msgspec
 
 from pytikv._support.dates import datetime, unfrozen
-from pytikv._support.properties import cached_property
 from pytikv.introspection.libraries import is_root_model
 from pytikv.model.records.decoders import convert, new_decoder
 from pytikv.model.records.hints import (
@@ -281,7 +281,7 @@ class _Sorter:
             return encoded
         try:
             parts = self._split(encoded)
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             return encoded  # it is no container, or the decoder will refuse it
         if isinstance(parts, list):
             parts = list(map(self._elements.sort, parts))

@@ -45,7 +45,7 @@ class _DataclassBuilder:
         """Build a record from the decoded `values` of a stored row. Raises ValueError."""
         try:
             record = self._validated(values)
-        except (AttributeError, TypeError):
+        except AttributeError, TypeError:
             # pydantic reports a bad value as a ValueError, so this validator was written for other input.
             return self._completed(self._unvalidated(values), values)
 
@@ -61,7 +61,7 @@ class _DataclassBuilder:
             return []
         try:
             again = self._validated({name: getattr(record, name) for name in self._fields.keys() - self._non_init})
-        except (AttributeError, TypeError, ValueError):
+        except AttributeError, TypeError, ValueError:
             # The validator has converted an older form of the value, and takes only that form.
             return []
         return [name for name in names if not is_kept(getattr(record, name), getattr(again, name))]

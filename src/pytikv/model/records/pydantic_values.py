@@ -249,7 +249,7 @@ class ModelForm:
                 place = str(next(iter(one["loc"]), ""))
                 if aliases.get(place, place) in names and one["type"].endswith(("_type", "is_instance_of")):
                     raise pydantic.ValidationError.from_exception_data(error.title, [cast("Any", one)]) from None
-        except (LookupError, AttributeError, TypeError):
+        except LookupError, AttributeError, TypeError:
             pass  # a validator needs another field, whose stored form was refused
 
     def read_field(self, name: str, found: Any, *, is_json: bool, is_stored: bool = False) -> Any:
@@ -527,7 +527,7 @@ def _first_value(record: dict[str, Any], paths: list[_Path]) -> Any:
         try:
             for step in path:
                 value = value[step]
-        except (LookupError, TypeError):
+        except LookupError, TypeError:
             continue
         return value
     return _MISSING

@@ -15,10 +15,10 @@ import numbers
 import typing
 from collections import deque
 from collections.abc import Iterable, Mapping
+from functools import cached_property
 from typing import Any, Final
 
 from pytikv._support.dates import datetime
-from pytikv._support.properties import cached_property
 from pytikv.introspection.libraries import has_pydantic_config, has_pydantic_fields
 from pytikv.model.errors import RowError, shown
 from pytikv.model.records.fields import classes_of, is_flat, kind_of, view_of
@@ -172,7 +172,7 @@ class ValueType:
     def _mismatch(self, check: ValueCheck, value: object) -> str:
         try:
             found = check.mismatch(self.typed(value))
-        except (RowError, RecursionError):
+        except RowError, RecursionError:
             # The conversion and the codec report such values.
             return ""
         return found and f"cannot be or contain {found}"

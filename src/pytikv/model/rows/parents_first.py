@@ -32,7 +32,7 @@ class Group:
         return map(self._keys.__getitem__, range(self._start, len(self._keys)))
 
 
-def parents_first(keys: Iterable[bytes], parents_of: ParentsOf) -> Generator[Group, None, None]:
+def parents_first(keys: Iterable[bytes], parents_of: ParentsOf) -> Generator[Group]:
     """Yield each row once, in a group that comes after the groups of its parents."""
     with contextlib.closing(_Search(parents_of)) as search:
         for key in keys:

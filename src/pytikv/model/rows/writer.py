@@ -130,7 +130,7 @@ class Writer(Generic[R]):
         write = self.request(INSERT if must_be_new else PUT, PROGRAM, (record,), options)
         try:
             (new,) = await self.pipeline.run(txn, write)
-        except (RowError, SchemaError):
+        except RowError, SchemaError:
             if not write.is_assumed_new:
                 raise
         else:

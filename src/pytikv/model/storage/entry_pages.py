@@ -99,7 +99,7 @@ class EntryPage:
             values = list(map(layout.pickers[index.name], records))
             distinct = set(values)
             encoded = dict(zip(distinct, layout.encoding.encode_all(index, distinct), strict=True))
-        except (RowError, TypeError):
+        except RowError, TypeError:
             return False
         return list(map(encoded.__getitem__, values)) == list(self._values_and_keys()[0])
 

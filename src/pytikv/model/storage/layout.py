@@ -27,10 +27,10 @@ import itertools
 import operator
 import zlib
 from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
+from functools import cached_property
 from typing import Any, ClassVar, Final, NamedTuple
 
 from pytikv._support.interrupts import pass_interrupt
-from pytikv._support.properties import cached_property
 from pytikv.codec.tuples import decode, encode, encode_int, prefix_range
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError, shown

@@ -139,7 +139,7 @@ class TextEncoding(KeyEncoding):
             value = form.read(text)
             if form.write(value) != text:  # `01` is another key than `1`
                 raise ValueError
-        except (ValueError, KeyError, StopIteration):
+        except ValueError, KeyError, StopIteration:
             raise self._records.error(f"has {shown(text)} in a key, not a valid {kind.__name__}", part.field) from None
         return value
 

@@ -177,7 +177,7 @@ class Steps:
                 if size == 1:
                     raise
                 size = self._fitting = size // 2
-            except (WriteConflict, TransactionAborted):
+            except WriteConflict, TransactionAborted:
                 if size == 1:
                     raise
                 size //= 2

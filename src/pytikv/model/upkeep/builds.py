@@ -86,7 +86,7 @@ class Build(TableJob):
             await self._fence.check(self._backend)
             await self._withdraw(error)
             raise
-        except (SchemaError, JobCancelled):
+        except SchemaError, JobCancelled:
             await self._fence.check(self._backend)
             await self._end_if_unwanted()
             raise
@@ -213,7 +213,7 @@ class Build(TableJob):
             return None
         try:
             pairs = self._single_entries(rows)
-        except (InvalidArgument, AttributeError):
+        except InvalidArgument, AttributeError:
             return None
         if not pairs or len(pairs) < len(rows) or max(map(len, pairs)) > MAX_KEY:
             return None

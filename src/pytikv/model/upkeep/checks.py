@@ -411,7 +411,7 @@ class Check(TableJob):
         try:
             with txn.savepoint():
                 return await self._rows.writer.move(txn, problem.key)
-        except (UniqueViolation, RowError):
+        except UniqueViolation, RowError:
             return False
 
     async def _repair(self, txn: AsyncTransaction, problem: Problem) -> bool:

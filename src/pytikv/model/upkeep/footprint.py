@@ -136,7 +136,7 @@ def is_row(place: TableLocation, key: bytes, value: bytes) -> bool:
             Empty.FromString(body)
         else:
             return body.startswith(_ZSTD_MAGIC)
-    except (ValueError, TypeError, RecursionError, DecodeError):
+    except ValueError, TypeError, RecursionError, DecodeError:
         return False
     return True
 

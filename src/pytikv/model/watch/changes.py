@@ -6,9 +6,9 @@ import contextlib
 import enum
 from collections.abc import Sequence
 from datetime import timedelta
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Generic, TypedDict, TypeVar
 
-from pytikv._support.properties import cached_property
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.errors import InvalidArgument, format_key
 from pytikv.model.errors import RowError

@@ -133,7 +133,7 @@ def refuse_foreign_files(directory: str) -> None:
     """Raise StorageError if a new store would take another program's files for its own, and replace or delete them."""
     try:
         names = sorted(os.listdir(directory))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         # The directory is still to be created, and that reports any problem.
         return
     # Every release has left its lock file. RocksDB's own files could be those of another program's database.

@@ -82,7 +82,7 @@ class PointGetter:
                 if found is None or not found[0].startswith(key):
                     return None
                 return short_put_value(found[1]) or self._other_value(key, ts, found[1])
-        except (MvccError, StorageError):
+        except MvccError, StorageError:
             raise
         except Exception as error:
             raise self._engine.error(error) from error
@@ -107,7 +107,7 @@ class PointGetter:
                     values.append(None)
                 else:
                     values.append(short_put_value(record) or self._other_value(key, ts, record))
-        except (MvccError, StorageError):
+        except MvccError, StorageError:
             raise
         except Exception as error:
             raise self._engine.error(error) from error
@@ -159,7 +159,7 @@ def read_version(
     if lock is not None:
         try:
             check_ts_conflict(lock, key, ts, rules)
-        except (KeyIsLocked, WriteConflictError):
+        except KeyIsLocked, WriteConflictError:
             if need_commit_ts or lock.start_ts not in rules.committed_locks:
                 raise
             value = reader.locked_value(key, lock)

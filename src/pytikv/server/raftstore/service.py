@@ -159,7 +159,7 @@ def _region_id(data: bytes) -> int:
         at = 2 if data[1] < 128 else 3 if data[2] < 128 else 4
         if data[0] == 0x0A and data[at] == 0x08:
             return read_varint(data, at + 1, len(data))[0]
-    except (IndexError, EnvelopeError):
+    except IndexError, EnvelopeError:
         pass
     return 0
 

@@ -142,7 +142,7 @@ class Transport:
         deadline = self.rt.now() + _CONNECT_S
         try:
             self._addresses[store_id] = await self.rt.with_deadline(self._resolve(store_id), deadline)
-        except (RpcError, OSError, TimeoutError):
+        except RpcError, OSError, TimeoutError:
             if store_id not in self._addresses:
                 raise
         return self._addresses[store_id]

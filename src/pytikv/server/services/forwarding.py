@@ -101,7 +101,7 @@ class Forwarder:
                 raise _cancelled(f"{target} cannot be reached")
             try:
                 await self._dials.run(target, lambda: self._dial(target, deadline), deadline)
-            except (RpcError, TimeoutError):
+            except RpcError, TimeoutError:
                 await self.rt.sleep(min(_RETRY_S, max(0.0, deadline - self.rt.now())))
             except ValueError as error:
                 raise _cancelled(error) from None

@@ -89,7 +89,7 @@ def split_get(data: bytes) -> tuple[bytes, bytes, bytes] | None:
             return None
         size, pos = read_varint(data, end + 1, len(data))
         return (context, key, data[pos:]) if pos + size == len(data) else None
-    except (IndexError, EnvelopeError):
+    except IndexError, EnvelopeError:
         return None
 
 
@@ -101,7 +101,7 @@ def split_kv_get(data: bytes) -> tuple[bytes, bytes, int] | None:
             return None
         version = _whole_varint(data[end + 1 :])
         return None if version is None else (context, key, version)
-    except (IndexError, EnvelopeError):
+    except IndexError, EnvelopeError:
         return None
 
 
@@ -130,7 +130,7 @@ def split_put(data: bytes) -> tuple[bytes, bytes, bytes, bytes] | None:
             return None
         size, pos = read_varint(data, end + 1, len(data))
         return (context, key, value, data[pos:]) if pos + size == len(data) else None
-    except (IndexError, EnvelopeError):
+    except IndexError, EnvelopeError:
         return None
 
 
@@ -245,7 +245,7 @@ class KvService:
             return self._raw_get_slowly(data)
         try:
             value = self._get(key, cf.decode() if cf else "")
-        except (StorageRefusal, StorageError, UnicodeDecodeError):
+        except StorageRefusal, StorageError, UnicodeDecodeError:
             return self._raw_get_slowly(data)
         if value is None:
             body = NOT_FOUND
@@ -314,7 +314,7 @@ class KvService:
             return self._kv_get_slowly(data)
         try:
             value = self._txn_get(key, version)
-        except (MvccError, TikvError):
+        except MvccError, TikvError:
             return self._kv_get_slowly(data)
         if value is None:
             body = _NOT_FOUND
@@ -338,7 +338,7 @@ class KvService:
             check_txn_keys(self.store.api_version, context.api_version, "get", ())
             if ReadRules.of(context) is SNAPSHOT and not context.stale_read:
                 self._regions.remember(_TXN + data, self._regions.check(context))
-        except (DecodeError, RpcError, StorageRefusal, RegionError):
+        except DecodeError, RpcError, StorageRefusal, RegionError:
             pass
 
     def _remember(self, data: bytes | None, context: kvrpcpb.Context) -> None:
@@ -348,7 +348,7 @@ class KvService:
         try:
             check_raw_keys(self.store.api_version, context.api_version, "", ())
             self._regions.remember(data, self._regions.check(context))
-        except (StorageRefusal, RegionError):
+        except StorageRefusal, RegionError:
             pass
 
     # --- other commands -----------------------------------------------------------------------------------------------

@@ -214,9 +214,7 @@ class TxnReads:
         scanner.snapshot.close()
         return None if found is None else Columns(wire_keys(found[0]), found[1])
 
-    def scan_for_commit(
-        self, ranges: Iterable[RangeToScan], version: int, start_ts: int
-    ) -> Generator[Columns | None, None, None]:
+    def scan_for_commit(self, ranges: Iterable[RangeToScan], version: int, start_ts: int) -> Generator[Columns | None]:
         """Scan ranges at `version`, ignoring the memory locks of the transaction `start_ts`.
 
         Yields None for a range that contains another lock. Close the generator to release its snapshot.

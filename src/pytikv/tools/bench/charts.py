@@ -29,7 +29,7 @@ def require() -> Any:
         library = importlib.import_module("pygal")
     except ImportError:
         raise ConfigError('charts need pygal: run pip install "pytikv[bench]"') from None
-    # pygal installs an import finder for its plug-ins, which we do not use. Python 3.11 warns about it.
+    # pygal installs an import finder for its plug-ins, which we do not use.
     sys.meta_path[:] = [finder for finder in sys.meta_path if type(finder).__module__ != "pygal"]
     return library
 

@@ -176,7 +176,7 @@ def from_json(text: str, name: str = "the report") -> Report:
         operations = {key: OperationReport(**value) for key, value in record.pop("operations").items()}
         intervals = [Interval(**value) for value in record.pop("intervals")]
         return Report(operations=operations, intervals=intervals, **record)
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         raise ConfigError(f"{name} is not a JSON report of `pytikv bench`") from None
 
 

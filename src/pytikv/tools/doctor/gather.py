@@ -141,7 +141,7 @@ async def versions(site: Site, deadline: float) -> ev.Versions:
             untested.append(f"{meta.address}: {meta.version or 'unknown'}, use {OLDEST_TESTED} or later")
     try:
         pd = str((await _pd_page(site, "/pd/api/v1/version", deadline)).get("version", ""))
-    except (OSError, ValueError, AttributeError):
+    except OSError, ValueError, AttributeError:
         pd = ""
     found = ev.Versions(__version__, pd, by_address, api_version, keyspace, is_assumed=is_assumed)
     return found._replace(unwatchable=tuple(unwatchable), untested=tuple(untested))
@@ -233,7 +233,7 @@ async def stores(site: Site, deadline: float) -> list[ev.StoreState]:
     try:
         page = await _pd_page(site, "/pd/api/v1/stores", deadline)
         found = [_store_state(entry, site.rt.time()) for entry in page["stores"]]
-    except (OSError, ValueError, KeyError, TypeError, AttributeError):
+    except OSError, ValueError, KeyError, TypeError, AttributeError:
         metas = await cluster.pd.get_all_stores(deadline)
         return [ev.StoreState(meta.id, meta.address, _STATES.get(meta.state, "?")) for meta in metas]
 
@@ -259,7 +259,7 @@ async def _with_reserve(site: Site, store: ev.StoreState, meta: Store | None, de
     try:
         _, page = await ask_pd(site.need_cluster(), site.config, "/config", until, address=status_address(meta))
         return store._replace(reserve_space=_bytes(page["storage"].get("reserve-space", 0)))
-    except (TikvError, ValueError, KeyError, TypeError, AttributeError):
+    except TikvError, ValueError, KeyError, TypeError, AttributeError:
         return store._replace(reserve_space=None)
 
 

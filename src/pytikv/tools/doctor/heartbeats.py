@@ -29,7 +29,7 @@ async def heartbeat_s(cluster: Cluster, config: ClientConfig, stores: Sequence[S
         try:
             _, page = await ask_pd(cluster, config, "/config", deadline, address=status_address(store))
             return parse_duration(page["raftstore"]["pd-heartbeat-tick-interval"]) or None
-        except (TikvError, ValueError, KeyError, TypeError):
+        except TikvError, ValueError, KeyError, TypeError:
             continue
     return None
 

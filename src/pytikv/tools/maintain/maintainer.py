@@ -73,7 +73,7 @@ async def maintain(rt: Runtime, plan: MaintenancePlan, status: Status) -> None:
             try:
                 site = await stack.enter_async_context(_connected(rt, plan))
                 break
-            except (ConfigError, InvalidArgument):
+            except ConfigError, InvalidArgument:
                 raise
             except (TikvError, OSError) as error:
                 status.note_attempt("connect", _text(error))

@@ -348,7 +348,7 @@ class RaftCluster(WatchedCluster):
             try:
                 await server.start()
                 return
-            except (TikvError, RpcError, OSError, TimeoutError):
+            except TikvError, RpcError, OSError, TimeoutError:
                 # PD was down for too long, or the disk is full.
                 if rt.dead:
                     return

@@ -140,7 +140,7 @@ def _parser(kinds: Kinds, command: str) -> argparse.ArgumentParser:
     return parser
 
 
-def _all(kinds: Kinds, jobs: list[Job], processes: int) -> Generator[_Result, None, None]:
+def _all(kinds: Kinds, jobs: list[Job], processes: int) -> Generator[_Result]:
     run = functools.partial(_one, kinds)
     if processes == 1 or len(jobs) == 1:
         yield from map(run, jobs)

@@ -10,10 +10,10 @@ import ast
 import textwrap
 import typing
 from collections.abc import Iterable, Mapping
+from functools import cached_property
 from types import ModuleType
 from typing import Any, Final
 
-from pytikv._support.properties import cached_property
 from pytikv.model import Column, Table
 from pytikv.model.records.fields import ClassView, Field, property_of, view_of
 from pytikv.model.records.hints import arms_but_none, choices_of, is_pydantic_dataclass
@@ -230,7 +230,7 @@ def is_same_code(old: str, new: str) -> bool:
     """Tell whether two modules differ only in what formatters change: layout, comments and the order of imports."""
     try:
         return _meaning(old) == _meaning(new)
-    except (SyntaxError, ValueError):
+    except SyntaxError, ValueError:
         return False
 
 

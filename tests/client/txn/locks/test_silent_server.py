@@ -52,7 +52,7 @@ def test_nothing_outlasts_its_time():
             began = rt.now()
             try:
                 await call
-            except (pytikv.ConnectionFailed, pytikv.DeadlineExceeded):
+            except pytikv.ConnectionFailed, pytikv.DeadlineExceeded:
                 failed.add(name)
             overruns_s[name] = rt.now() - began - OTHER_LIMITS_S.get(name, TIMEOUT_S)
 

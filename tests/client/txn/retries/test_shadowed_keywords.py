@@ -2,7 +2,6 @@
 
 import asyncio
 import functools
-import sys
 
 import pytest
 
@@ -65,7 +64,6 @@ def test_run_is_quiet_if_the_function_gets_a_value_or_names_no_option(db):
     assert db.run(type, priority="high") is pytikv.Transaction
 
 
-@pytest.mark.skipif(sys.version_info < (3, 14), reason="annotations are evaluated when a function is defined")
 def test_run_does_not_need_the_annotations_of_its_function(db):
     def annotated(txn: OnlyForTypeCheckers, priority="normal"):  # noqa: F821  # the name must be missing
         return priority

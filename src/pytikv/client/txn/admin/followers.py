@@ -55,7 +55,7 @@ def decode_note(key: bytes, value: bytes) -> Note:
         # The notes of earlier releases do not say what they have reached.
         reached = int(fields.get("reached", 0))
         return Note(start, end, int(fields["since"]), fields["run"], fields["series"], fields["name"], reached)
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         raise StorageError(f"the reserved key {format_key(key)} is not a valid follower note: delete it") from None
 
 

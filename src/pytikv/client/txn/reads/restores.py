@@ -50,7 +50,7 @@ def _run_into(key: bytes, value: bytes, ranges: Sequence[tuple[bytes, bytes]], *
         is_whole = marker.get("position") is not None and not marker.get("source_holds")
         if _overlap(spans, ranges) and (counts_standby or not is_whole):
             return f"an unfinished {marker['operation']} from {marker['source']}"
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         raise StorageError(
             f"the reserved key {format_key(key)} is not a valid restore marker: delete that key"
         ) from None
@@ -103,7 +103,7 @@ def _written_until(key: bytes, value: bytes, ranges: Sequence[tuple[bytes, bytes
     try:
         record = json.loads(value)
         return int(record["ts"]) if _overlap(record["written"], ranges) else None
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         raise StorageError(f"the reserved key {format_key(key)} is not a valid restore record: delete it") from None
 
 

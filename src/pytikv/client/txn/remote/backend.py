@@ -407,7 +407,7 @@ class SafeTimestamp:
             try:
                 await self._load(deadline)
                 break
-            except (ConnectionFailed, DeadlineExceeded):
+            except ConnectionFailed, DeadlineExceeded:
                 if self._rt.now() + 2 * _RETRY_S >= deadline:
                     raise
             await self._rt.sleep(_RETRY_S)
@@ -444,7 +444,7 @@ class SafeTimestamp:
         self._listed_at = self._rt.now()
         try:
             stores = await self._cluster.stores.refresh_all(self._limit(deadline) if self._addresses else deadline)
-        except (ConnectionFailed, DeadlineExceeded, Overloaded):
+        except ConnectionFailed, DeadlineExceeded, Overloaded:
             if not self._addresses:
                 raise
         else:

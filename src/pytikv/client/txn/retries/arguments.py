@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-import sys
+from annotationlib import Format
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from inspect import CO_VARKEYWORDS, Parameter, Signature, signature
 from types import FunctionType, MethodType
@@ -85,7 +85,7 @@ def _refuse_parameters(fn: Callable[..., object], unknown: Sequence[str]) -> Non
     """Raise WrongType if an unknown option is a parameter of the function."""
     try:
         parameters = _signature(fn).parameters
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         # The function is built in and has no signature.
         return
     for name in unknown:
@@ -104,7 +104,7 @@ def _left_at_default(fn: Callable[..., object], args: Sequence[object], given: M
     try:
         declared = _signature(fn)
         passed = set(declared.bind(None, *args).arguments)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         # The call will fail by itself, or the function is built in and has no signature.
         return []
     if isinstance(fn, functools.partial):
@@ -142,12 +142,8 @@ def _lacks_parameters(fn: object, names: Sequence[str]) -> bool:
 
 
 def _signature(fn: Callable[..., object]) -> Signature:
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format
-
-        # The annotations may have names that only type checkers import.
-        return signature(fn, annotation_format=Format.FORWARDREF)
-    return signature(fn)
+    # The annotations may have names that only type checkers import.
+    return signature(fn, annotation_format=Format.FORWARDREF)
 
 
 def _refuse_fields_as_options(fn: object, options: Iterable[str], named: Mapping[str, object]) -> None:

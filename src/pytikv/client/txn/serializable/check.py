@@ -217,7 +217,7 @@ async def _holds_either_way(reader: SnapshotReader, compare: Compare, writers: t
     at_once = 2 if len(writers) == 1 else 1
     try:
         await run_bounded(reader.backend.rt, jobs, at_once)
-    except (ReadConflict, _OtherLock):
+    except ReadConflict, _OtherLock:
         return False
     return True
 

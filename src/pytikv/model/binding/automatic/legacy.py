@@ -12,9 +12,9 @@ from __future__ import annotations
 import dataclasses
 import json
 from collections.abc import Iterator
+from functools import cached_property
 from typing import Final
 
-from pytikv._support.properties import cached_property
 from pytikv.model.binding.automatic import legacy_types
 from pytikv.model.schema.catalog.row import BUILDING, READY, CatalogRow, marked_version
 from pytikv.model.schema.catalog.write_plans import Declaration

@@ -88,7 +88,7 @@ class JsonPages:
             return batch.filter(
                 pc.greater(_array(self._expires, parsed, text), pa.scalar(now, INSTANT)).fill_null(True)
             )
-        except (_NeedsCodec, pa.ArrowException):
+        except _NeedsCodec, pa.ArrowException:
             return None
 
     def _lines(self, values: Sequence[bytes]) -> Any:

@@ -10,9 +10,9 @@ import contextlib
 import inspect
 import json
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from functools import cached_property
 from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
 
-from pytikv._support.properties import cached_property
 from pytikv.errors import InvalidArgument
 from pytikv.files.csv_rows import FILE_NULLS, BadRow, Note, ShortRow, is_blank
 from pytikv.model.errors import shown

@@ -16,10 +16,10 @@ import itertools
 import re
 import typing
 from collections.abc import Iterable, Mapping, Sequence, Set
+from functools import cached_property
 from typing import Any, Final
 
 from pytikv._support.dates import datetime
-from pytikv._support.properties import cached_property
 from pytikv.files.json_values import JsonNumber, json_text, plain_member, read_json
 from pytikv.introspection.libraries import is_model, is_root_model
 from pytikv.model.formats.conversion.field_mapping import other_names

@@ -134,7 +134,7 @@ class ObjectReader(Generic[R]):
         """Return the record of a JSON object. Raises RowError."""
         try:
             members = self._converter.raw_members(text)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             self._refuse_nan(text)
             return self._converter.from_json(text)  # raises the RowError
         if self._field_mapping and not self._field_mapping.names.isdisjoint(members):
@@ -287,7 +287,7 @@ class ObjectReader(Generic[R]):
         """Raise RowError if an object contains NaN or Infinity, which some tools write although JSON forbids them."""
         try:
             row = json.loads(text)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return
         for name, value in row.items() if isinstance(row, dict) else ():
             try:
@@ -344,7 +344,7 @@ class ObjectReader(Generic[R]):
             row = read_json(text)
             names = self._respelled(tuple(row)) if type(row) is dict else ()
             members = dict(zip(self.fields_of(names), row.values(), strict=True)) if names else {}
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             members = {}
         return [one if type(one) is str else "" for one in map(members.get, self._records.fields)]
 

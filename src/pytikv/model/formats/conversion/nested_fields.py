@@ -12,9 +12,9 @@ import re
 import typing
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cached_property
 from typing import Any, Final, Protocol
 
-from pytikv._support.properties import cached_property
 from pytikv.introspection.libraries import is_root_model, pydantic_decorators
 from pytikv.model.formats.conversion.field_mapping import FieldMapping
 from pytikv.model.records.classes import Records
@@ -298,7 +298,7 @@ class NestedNames:
         rename = self._renamers.get(field, str)
         try:
             value = self._decode(rename(str(text)))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             # The cell is not JSON. The field's parser decides whether it is valid.
             return
         self._in_value(field, value)

@@ -353,5 +353,5 @@ def time_zone(text: str) -> datetime.tzinfo:
             assert found is not None
             return found
         return zoneinfo.ZoneInfo(text)
-    except (ValueError, KeyError, OSError):
+    except ValueError, KeyError, OSError:
         raise ValueError(f"write the time zone as Europe/Berlin or +01:00, not {text!r}") from None

@@ -25,9 +25,9 @@ import json
 import re
 import typing
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
 from typing import Any, Final, Generic, TypeVar
 
-from pytikv._support.properties import cached_property
 from pytikv.files.csv_layout import ExpectedColumns, join_names
 from pytikv.files.csv_rows import BadRow, Chunk, Note, QuotedText, null_markers
 from pytikv.model.errors import RowError, explained, shown
@@ -511,7 +511,7 @@ class RecordConverter(Generic[R]):
     def _is_encodable(self, value: Any) -> bool:
         try:
             return bool(self._encoded(value))
-        except (ValueError, TypeError, self._encode_error):
+        except ValueError, TypeError, self._encode_error:
             return False
 
     def to_builtins(self, record: R) -> dict[str, Any]:

@@ -492,7 +492,7 @@ class ParquetRows:
 
     def rows(
         self, file: SourceFile, before: int = 0, start: int = 0, stop: int | None = None
-    ) -> Generator[Numbered | BadRow, None, None]:
+    ) -> Generator[Numbered | BadRow]:
         """Yield the records of a file from `start` to before `stop`. `before` is added to their numbers."""
         self.done = start
         with open_parquet(str(file.path), start, stop) as frame:

@@ -411,7 +411,7 @@ def _sheet_rows(
 
 def _json_rows(
     converter: RecordConverter[Any], source: Source, start: FileStart, bookmark: Bookmark, in_path: Partitions
-) -> Generator[Numbered | BadRow, None, None]:
+) -> Generator[Numbered | BadRow]:
     detector = FormatDetector(converter.records, converter.fields, converter.given)
 
     def chunks_of(again: Source) -> Chunks:

@@ -145,7 +145,7 @@ def value_of(text: str, type_: Type) -> Any:
     """
     try:
         parsed = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return _of_cell(text, type_, text)
     stored = with_field_names(type_, parsed, reverse=True)
     if parsed is None or fault_of(type_, stored) is None:

@@ -39,20 +39,14 @@ from pytikv.model.storage.table_schema import DeclaredTable
 
 R = TypeVar("R")
 
-# The defaults keep `Column` and `Column[int]` valid. Python's own TypeVar takes none before 3.13.
+# The defaults keep `Column` and `Column[int]` valid.
+V_co = TypeVar("V_co", covariant=True, default=Any)
+A_contra = TypeVar("A_contra", contravariant=True, default=V_co)
+A_co = TypeVar("A_co", covariant=True, default=V_co)
+
 if TYPE_CHECKING:
     from datetime import date, timedelta
     from decimal import Decimal
-
-    import typing_extensions
-
-    V_co = typing_extensions.TypeVar("V_co", covariant=True, default=Any)
-    A_contra = typing_extensions.TypeVar("A_contra", contravariant=True, default=V_co)
-    A_co = typing_extensions.TypeVar("A_co", covariant=True, default=V_co)
-else:
-    V_co = TypeVar("V_co", covariant=True)
-    A_contra = TypeVar("A_contra", contravariant=True)
-    A_co = TypeVar("A_co", covariant=True)
 
 
 _INSTEAD: Final = {

@@ -10,9 +10,9 @@ from __future__ import annotations
 import dataclasses
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cached_property
 from typing import ClassVar, Final, NoReturn, cast
 
-from pytikv._support.properties import cached_property
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import RowError
 from pytikv.model.records.values import Subject, comparable

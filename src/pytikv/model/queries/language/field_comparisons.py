@@ -56,7 +56,7 @@ def _lack_order(left: Any, right: Any) -> bool:
         return False
     try:
         sorted([left, right])
-    except (TypeError, ArithmeticError):
+    except TypeError, ArithmeticError:
         return True
     return False
 

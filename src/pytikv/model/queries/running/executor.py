@@ -322,7 +322,7 @@ class RowPages(Generic[R]):
                 await self._rows.catalog.require(txn, path.index.name, asks_again=False)
             step = await self._make_steps(counts=False)
             page = await all_rows(step, self._left) if await self.runs[0].is_short() else None
-        except (RowError, SchemaError):
+        except RowError, SchemaError:
             page = None
         if page is None or self._errors.by_key:
             self._errors, self._step = RowErrors(), None

@@ -119,7 +119,7 @@ class Reads:
         other.txn, other.own, other.has_points, other.meter = self.txn, self.own, self.has_points, self.meter
         other.parallel, other.along, other.run, other.read = self.parallel, self.along, self.run, self.read
         other.rows_read = self.rows_read
-        other._bind = self._bind  # noqa: SLF001 (it is a copy of this one)
+        other._bind = self._bind
         return other
 
     def apart(self, unused: Callable[[], Unused]) -> Reads:

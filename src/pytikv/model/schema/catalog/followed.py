@@ -32,7 +32,7 @@ def _follows_into(value: bytes, key: bytes) -> bool:
         marker = json.loads(value)
         spans = marker["spans"] if marker["follows"] else []
         ranges = [(base64.b64decode(span["start"]), base64.b64decode(span["end"])) for span in spans]
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         return False
     return any(start <= key and (not end or key < end) for start, end in ranges)
 

@@ -274,7 +274,7 @@ def is_catalog(value: bytes | None) -> bool:
     """Return True if `value` can be decoded as a catalog row."""
     try:
         return value is not None and value.startswith(b'{"indexes"') and bool(CatalogRow.decode(value))
-    except (ValueError, TypeError, LookupError, AttributeError):
+    except ValueError, TypeError, LookupError, AttributeError:
         return False
 
 

@@ -19,9 +19,9 @@ from __future__ import annotations
 import functools
 import weakref
 from collections.abc import Callable
+from functools import cached_property
 from typing import Final
 
-from pytikv._support.properties import cached_property
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import (
     Reader,

@@ -102,7 +102,7 @@ class Transitions:
                         await refuse_followed(txn, self._declaration.schema.name, self._key)
                         await txn.put(self._key, row.encode())
                 return result
-            except (WriteConflict, TransactionAborted, CommitUndetermined):
+            except WriteConflict, TransactionAborted, CommitUndetermined:
                 if attempt == _ATTEMPTS:
                     raise
             finally:

@@ -261,7 +261,7 @@ def _constant_default(cls: type, field: classes.Field) -> tuple[Any, ...]:
     if field.constant:
         try:
             return (as_json(field.constant[0]),)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             return ()
     info = pydantic_fields(cls).get(field.name)
     view = classes.view_of(field.default if info is None else info.default_factory)

@@ -177,7 +177,7 @@ def _most_whole_digits(limits: Mapping[str, Any]) -> float:
 def _passes(test: Callable[[Any, Any], object], value: Any, limit: Any) -> bool:
     try:
         return bool(test(value, limit))
-    except (TypeError, ValueError, ArithmeticError):
+    except TypeError, ValueError, ArithmeticError:
         # NaN has no order and no digits.
         return False
 

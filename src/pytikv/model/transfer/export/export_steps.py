@@ -15,11 +15,11 @@ import os
 import re
 import shutil
 from collections.abc import Callable, Mapping, Sequence
+from functools import cached_property
 from pathlib import Path
 from typing import Any, BinaryIO, Final, NamedTuple, Protocol
 
 from pytikv._support.atomic_files import replace_atomically
-from pytikv._support.properties import cached_property
 from pytikv.client.txn.admin.deletion_notes import range_delete_since
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of
@@ -366,7 +366,7 @@ class ExportLedger(FileLedger):
                 # The table may have been restored or truncated since. Read which incarnation of it existed at the
                 # export's timestamp, because the files of pytikv 0.4 do not record that.
                 record = record._replace(generation=(await read_fence(self._db, self._scope, record.ts)).generation)
-            except (InvalidArgument, SnapshotTooOld, RestoreUnfinished):
+            except InvalidArgument, SnapshotTooOld, RestoreUnfinished:
                 # The old timestamp can no longer be read, so that export can never finish. Start anew.
                 return None
         if _without_marks(record.identity) != _without_marks(self.identity) or self._ts not in (None, record.ts):

@@ -187,7 +187,7 @@ class Loader:
                 await call
         return self.report
 
-    def _calls(self) -> Generator[Coroutine[Any, Any, object], None, None]:
+    def _calls(self) -> Generator[Coroutine[Any, Any, object]]:
         """Read the source, and yield the coroutines that access the database. Run each before asking for the next.
 
         This generator lets the blocking and the asyncio client share the loop.
@@ -242,7 +242,7 @@ class Loader:
         orphans = itertools.islice(self._waiting.take_orphans(self._seen), allowed + 1)
         self._end_wave({}, list(itertools.starmap(Refused, orphans)))
 
-    def _calls_for_waiting(self) -> Generator[Coroutine[Any, Any, object], None, None]:
+    def _calls_for_waiting(self) -> Generator[Coroutine[Any, Any, object]]:
         """Yield the coroutines that write the waiting rows, parents first."""
         drafts = 0
         try:

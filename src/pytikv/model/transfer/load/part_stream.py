@@ -108,14 +108,14 @@ class PartStream:
     def _position(self) -> int:
         return self._done_bytes + (0 if self._opened is None else self._opened.position())
 
-    def _opened_parts(self) -> Generator[tuple[JobPart, OpenedRows], None, None]:
+    def _opened_parts(self) -> Generator[tuple[JobPart, OpenedRows]]:
         """Yield the unfinished parts, each opened at its position."""
         for part in self._parts:
             if not part.is_done:
                 with self._open_part(part, rows_of(part)) as opened:
                     yield part, opened
 
-    def _rows(self) -> Generator[Numbered | BadRow | None, None, None]:
+    def _rows(self) -> Generator[Numbered | BadRow | None]:
         """Yield None when the first part is open, and then all rows."""
         count = self.skipped
         with contextlib.closing(self._opened_parts()) as parts:
@@ -152,7 +152,7 @@ class CheckpointedStream(PartStream):
         self._noted = self.skipped
         """The number of rows of the stream whose keys are in the key log."""
 
-    def _opened_parts(self) -> Generator[tuple[JobPart, OpenedRows], None, None]:
+    def _opened_parts(self) -> Generator[tuple[JobPart, OpenedRows]]:
         known = KeyCoverage(self._parts)
         for step in filter(known.admit, self._ledger.keys.read()):
             self.keys.add(step.part, step.keys)

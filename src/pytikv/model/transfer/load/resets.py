@@ -148,7 +148,7 @@ def _parsed(given: Any) -> Any:
         return given
     try:
         return json.loads(given)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 

@@ -106,7 +106,7 @@ class WaitingRows:
                 self.count -= 1
                 yield kept.line, kept.reason
 
-    def groups(self) -> Generator[Group, None, None]:
+    def groups(self) -> Generator[Group]:
         """Yield the keys of the waiting rows in groups, parents first. A group of several keys is a reference cycle."""
         keys = (_SpilledRow(*self._kept[position]).row_key for position in range(len(self._kept)))
         return parents_first(filter(self._is_waiting, keys), self._parents_of)
@@ -172,7 +172,7 @@ class Wave(NamedTuple):
     rows: list[EncodedRow]
 
 
-def waves_of(waiting: WaitingRows, rows: Rows[Any], wave_bytes: int) -> Generator[Wave, None, None]:
+def waves_of(waiting: WaitingRows, rows: Rows[Any], wave_bytes: int) -> Generator[Wave]:
     """Yield waves that write all waiting rows, parents first. Raises InvalidArgument for an unwritable cycle."""
     whole: list[EncodedRow] = []
     claimed: set[bytes] = set()

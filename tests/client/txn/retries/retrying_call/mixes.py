@@ -237,7 +237,7 @@ async def _serve(rt, db, work, request, number):
         with pytikv.deadline(request.deadline_s) if request.deadline_s else contextlib.nullcontext():
             options = {"pessimistic": request.pessimistic, "attempts": request.attempts}
             await db.run(getattr(work, request.kind), request.topic, number, think, **options)
-    except (pytikv.TransactionError, pytikv.DeadlineExceeded):
+    except pytikv.TransactionError, pytikv.DeadlineExceeded:
         has_failed = True
     return Result(request, rt.now() - began, attempts, has_failed)
 

@@ -137,9 +137,9 @@ class Tracker:
 # --- callers ----------------------------------------------------------------------------------------------------------
 # Identifies the *caller* of an operation: the task that runs application code.
 #
-# `asyncio.gather(txn.get(a), txn.get(b))` wraps each call in a task, and so does `wait_for` before Python 3.12. Such a
-# task only carries a value for its creator, so it counts as the same caller. asyncio does not record who created a
-# task, but copies the creator's context. So this works if the creator was registered before it started the task.
+# `asyncio.gather(txn.get(a), txn.get(b))` wraps each call in a task. Such a task only carries a value for its creator,
+# so it counts as the same caller. asyncio does not record who created a task, but copies the creator's context. So
+# this works if the creator was registered before it started the task.
 
 _MAX_CREATORS: Final = 16  # each task of an endless chain may start the next
 _NO_TASK: Final = Caller()
