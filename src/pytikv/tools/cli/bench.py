@@ -38,20 +38,22 @@ class Work(enum.StrEnum):
 
 PERCENTILES = {"P50 us": 50, "P95 us": 95, "P99 us": 99}
 
-Seed = Annotated[int, typer.Option(help="Seed for random choices.")]
+Seed = Annotated[int, typer.Option(description="Seed for random choices.")]
 
 
 @dataclasses.dataclass(frozen=True)
 class PointFlags:
     """The size of a measurement."""
 
-    operations: Annotated[int, typer.Option("-n", "--operations", min=1, help="Number of operations of each kind.")] = (
-        20_000
-    )
-    concurrency: Annotated[int, typer.Option("-c", "--concurrency", min=1, max=1024, help="Operations at once.")] = 1
-    use_asyncio: Annotated[bool, typer.Option("--asyncio", help="Use asyncio tasks instead of threads.")] = False
-    keys: Annotated[int, typer.Option(min=1, help="Number of different keys.")] = 10_000
-    value_bytes: Annotated[int, typer.Option(min=0, help="Size of a value.")] = 100
+    operations: Annotated[
+        int, typer.Option("-n", "--operations", ge=1, description="Number of operations of each kind.")
+    ] = 20_000
+    concurrency: Annotated[
+        int, typer.Option("-c", "--concurrency", ge=1, le=1024, description="Operations at once.")
+    ] = 1
+    use_asyncio: Annotated[bool, typer.Option("--asyncio", description="Use asyncio tasks instead of threads.")] = False
+    keys: Annotated[int, typer.Option(ge=1, description="Number of different keys.")] = 10_000
+    value_bytes: Annotated[int, typer.Option(ge=0, description="Size of a value.")] = 100
 
 
 def run_points(url: str, kinds: Iterable[Work], load: PointFlags, seed: int, *, as_json: bool) -> None:
@@ -125,8 +127,8 @@ def point_command(kind: Work) -> Command:
 
 Api = Literal["raw", "txn"]
 Distribution = Literal["zipfian", "uniform", "latest", "hotspot"]
-ApiOption = Annotated[Api, typer.Option(help="The API to measure.")]
-Duration = Annotated[float | None, typer.Option(min=0.001, help="Seconds to measure. Default: 10, without -n.")]
+ApiOption = Annotated[Api, typer.Option(description="The API to measure.")]
+Duration = Annotated[float | None, typer.Option(ge=0.001, description="Seconds to measure. Default: 10, without -n.")]
 
 _PERCENTILES = ("p50", "p95", "p99", "p99.9", "max")
 
@@ -136,18 +138,20 @@ class PaceFlags:
     """How many workers run, how long and how fast."""
 
     threads: Annotated[
-        int | None, typer.Option("--threads", "-c", min=1, max=1024, help="Number of threads. Default: 1.")
+        int | None, typer.Option("--threads", "-c", ge=1, le=1024, description="Number of threads. Default: 1.")
     ] = None
     tasks: Annotated[
-        int | None, typer.Option("--asyncio", min=1, max=65_536, help="Number of asyncio tasks, instead of threads.")
+        int | None,
+        typer.Option("--asyncio", ge=1, le=65_536, description="Number of asyncio tasks, instead of threads."),
     ] = None
     duration: Duration = None
     operations: Annotated[
-        int | None, typer.Option("--operations", "-n", min=1, help="Stop after this many operations.")
+        int | None, typer.Option("--operations", "-n", ge=1, description="Stop after this many operations.")
     ] = None
-    warmup: Annotated[float, typer.Option(min=0.0, help="Seconds to run before the measurement.")] = 1.0
+    warmup: Annotated[float, typer.Option(ge=0.0, description="Seconds to run before the measurement.")] = 1.0
     rate: Annotated[
-        float | None, typer.Option(metavar="N", min=0.001, help="Target number of operations per second (open loop).")
+        float | None,
+        typer.Option(metavar="N", ge=0.001, description="Target number of operations per second (open loop)."),
     ] = None
 
 
@@ -155,22 +159,25 @@ class PaceFlags:
 class YcsbFlags:
     """The records of a YCSB workload, and how they are chosen."""
 
-    records: Annotated[int, typer.Option(min=1, help="Initial number of records.")] = 10_000
-    fields: Annotated[int, typer.Option(min=0, help="Fields in a record.")] = 10
-    field_bytes: Annotated[int, typer.Option(min=0, help="Size of a field.")] = 100
-    scan_length: Annotated[int, typer.Option(min=1, help="Maximum number of records in a scan.")] = 100
-    distribution: Annotated[Distribution | None, typer.Option(help="Replaces the workload's distribution.")] = None
+    records: Annotated[int, typer.Option(ge=1, description="Initial number of records.")] = 10_000
+    fields: Annotated[int, typer.Option(ge=0, description="Fields in a record.")] = 10
+    field_bytes: Annotated[int, typer.Option(ge=0, description="Size of a field.")] = 100
+    scan_length: Annotated[int, typer.Option(ge=1, description="Maximum number of records in a scan.")] = 100
+    distribution: Annotated[Distribution | None, typer.Option(description="Replaces the workload's distribution.")] = (
+        None
+    )
 
 
 @dataclasses.dataclass(frozen=True)
 class RunFlags:
     """The options that follow those of the workload."""
 
-    pessimistic: Annotated[bool, typer.Option("--pessimistic", help="Use pessimistic transactions.")] = False
-    interval: Annotated[float, typer.Option(min=0.05, help="Length of the report's intervals, in seconds.")] = 1.0
+    pessimistic: Annotated[bool, typer.Option("--pessimistic", description="Use pessimistic transactions.")] = False
+    interval: Annotated[float, typer.Option(ge=0.05, description="Length of the report's intervals, in seconds.")] = 1.0
     seed: Seed = 1
     report: Annotated[
-        list[Path] | None, typer.Option("--report", help="Write a report (.json, .csv or .html). Can be repeated.")
+        list[Path] | None,
+        typer.Option("--report", description="Write a report (.json, .csv or .html). Can be repeated."),
     ] = None
     url: UrlOption = DEFAULT_URL
     as_json: JsonOption = False
@@ -183,7 +190,7 @@ class RunFlags:
 def ycsb(
     letter: Annotated[
         Literal["a", "b", "c", "d", "e", "f"],
-        typer.Argument(metavar="WORKLOAD", help="a, f: 50 % writes; b, d: 5 % writes; c: reads; e: scans."),
+        typer.Argument(metavar="WORKLOAD", description="a, f: 50 % writes; b, d: 5 % writes; c: reads; e: scans."),
     ],
     api: ApiOption = "raw",
     pace: PaceFlags = PaceFlags(),
@@ -205,8 +212,8 @@ def ycsb(
 def tpcb(
     api: ApiOption = "txn",
     pace: PaceFlags = PaceFlags(),
-    scale: Annotated[int, typer.Option(metavar="BRANCHES", min=1, help="Number of branches.")] = 1,
-    accounts: Annotated[int, typer.Option(min=1, help="Number of accounts in a branch.")] = 10_000,
+    scale: Annotated[int, typer.Option(metavar="BRANCHES", ge=1, description="Number of branches.")] = 1,
+    accounts: Annotated[int, typer.Option(ge=1, description="Number of accounts in a branch.")] = 10_000,
     flags: RunFlags = RunFlags(),
 ) -> None:
     """Transfer money in a bank like TPC-B's, then check that the books balance.
@@ -224,12 +231,12 @@ def tpcb(
 def table(
     kind: Annotated[
         Literal["point", "unique", "range", "insert", "booking"],
-        typer.Argument(help="Read by key, unique index or range; insert; or book seats."),
+        typer.Argument(description="Read by key, unique index or range; insert; or book seats."),
     ],
     pace: PaceFlags = PaceFlags(),
-    records: Annotated[int, typer.Option(min=1, help="Initial number of rows.")] = 10_000,
-    note_bytes: Annotated[int, typer.Option(min=0, help="Size of a row's largest field.")] = 100,
-    distribution: Annotated[Distribution, typer.Option(help="How rows are chosen.")] = "zipfian",
+    records: Annotated[int, typer.Option(ge=1, description="Initial number of rows.")] = 10_000,
+    note_bytes: Annotated[int, typer.Option(ge=0, description="Size of a row's largest field.")] = 100,
+    distribution: Annotated[Distribution, typer.Option(description="How rows are chosen.")] = "zipfian",
     flags: RunFlags = RunFlags(),
 ) -> None:
     """Read, insert or book rows in tables of typed records.
@@ -334,12 +341,13 @@ def _print(report: Report) -> None:
 
 @command("pytikv bench compare a.json b.json --fail-over 10%")
 def compare(
-    before: Annotated[Path, typer.Argument(help="First report, in JSON.", exists=True, dir_okay=False)],
-    after: Annotated[Path, typer.Argument(help="Second report, in JSON.", exists=True, dir_okay=False)],
+    before: Annotated[Path, typer.Argument(description="First report, in JSON.", exists=True, dir_okay=False)],
+    after: Annotated[Path, typer.Argument(description="Second report, in JSON.", exists=True, dir_okay=False)],
     fail_over: Annotated[
         str | None,
         typer.Option(
-            metavar="PERCENT", help="Exit with code 1 if a figure is significantly worse by more than this (10%)."
+            metavar="PERCENT",
+            description="Exit with code 1 if a figure is significantly worse by more than this (10%).",
         ),
     ] = None,
     as_json: JsonOption = False,
@@ -393,7 +401,7 @@ def _share(text: str) -> float:
 def bench(
     ctx: typer.Context,
     load: PointFlags = PointFlags(),
-    work: Annotated[list[Work] | None, typer.Option(help="What to measure. Default: everything.")] = None,
+    work: Annotated[list[Work] | None, typer.Option(description="What to measure. Default: everything.")] = None,
     seed: Seed = 1,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,

@@ -20,13 +20,16 @@ if TYPE_CHECKING:
     from pytikv.cluster.report import Report
 
 
-NameArgument = Annotated[str | None, typer.Argument(help="Name of the cluster. Default: the running one.")]
+NameArgument = Annotated[str | None, typer.Argument(description="Name of the cluster. Default: the running one.")]
 ServerArgument = Annotated[
-    str, typer.Argument(metavar="STORE|pd", help="Such as store-2, 2, pd, or id:4 for an id in PD.")
+    str, typer.Argument(metavar="STORE|pd", description="Such as store-2, 2, pd, or id:4 for an id in PD.")
 ]
-StoreArgument = Annotated[str, typer.Argument(metavar="STORE", help="Such as store-2, 2, or id:4 for an id in PD.")]
+StoreArgument = Annotated[
+    str, typer.Argument(metavar="STORE", description="Such as store-2, 2, or id:4 for an id in PD.")
+]
 BinariesOption = Annotated[
-    str | None, typer.Option(metavar="DIR|auto", help="Run the real pd-server and tikv-server. Without DIR: find them.")
+    str | None,
+    typer.Option(metavar="DIR|auto", description="Run the real pd-server and tikv-server. Without DIR: find them."),
 ]
 
 _WATCH_S = 1.0
@@ -39,7 +42,7 @@ class ClusterFlags:
 
     cluster: Annotated[
         str | None,
-        typer.Option("--cluster", "-c", metavar="NAME", help="Name of the cluster. Default: the running one."),
+        typer.Option("--cluster", "-c", metavar="NAME", description="Name of the cluster. Default: the running one."),
     ] = None
     as_json: JsonOption = False
 
@@ -63,27 +66,33 @@ class BinariesCommand(CheckedCommand):
 )
 def up(
     name: Annotated[
-        str | None, typer.Argument(help="Keep data and ports under this name. Default: delete them at the end.")
+        str | None, typer.Argument(description="Keep data and ports under this name. Default: delete them at the end.")
     ] = None,
-    stores: Annotated[int | None, typer.Option(min=1, max=99, help="Number of stores. Default: 3.")] = None,
+    stores: Annotated[int | None, typer.Option(ge=1, le=99, description="Number of stores. Default: 3.")] = None,
     api_version: Annotated[
-        ApiVersion | None, typer.Option(help="1: plain, 1ttl: raw keys with TTL, 2: keyspaces. Default: 1.")
+        ApiVersion | None, typer.Option(description="1: plain, 1ttl: raw keys with TTL, 2: keyspaces. Default: 1.")
     ] = None,
     binaries: BinariesOption = None,
-    pds: Annotated[int | None, typer.Option(min=1, max=9, help="Number of PDs, with real ones. Default: 1.")] = None,
-    port_offset: Annotated[int, typer.Option(min=0, max=40000, help="Add this to the default ports.")] = 0,
+    pds: Annotated[
+        int | None, typer.Option(ge=1, le=9, description="Number of PDs, with real ones. Default: 1.")
+    ] = None,
+    port_offset: Annotated[int, typer.Option(ge=0, le=40000, description="Add this to the default ports.")] = 0,
     config_pd: Annotated[
-        Path | None, typer.Option(metavar="FILE", dir_okay=False, help="TOML file with PD's options.")
+        Path | None, typer.Option(metavar="FILE", dir_okay=False, description="TOML file with PD's options.")
     ] = None,
     config_store: Annotated[
-        Path | None, typer.Option(metavar="FILE", dir_okay=False, help="TOML file with the stores' options.")
+        Path | None, typer.Option(metavar="FILE", dir_okay=False, description="TOML file with the stores' options.")
     ] = None,
-    tls: Annotated[bool, typer.Option("--tls", help="Encrypt all connections, with generated certificates.")] = False,
-    proxies: Annotated[
-        bool, typer.Option("--proxies", help="Start the servers behind proxies, for `cut-off` and `delay`.")
+    tls: Annotated[
+        bool, typer.Option("--tls", description="Encrypt all connections, with generated certificates.")
     ] = False,
-    background: Annotated[bool, typer.Option("--background", help="Return when ready. Stop it with `down`.")] = False,
-    timeout: Annotated[float, typer.Option(min=1.0, help="Seconds to wait until it is ready.")] = 60.0,
+    proxies: Annotated[
+        bool, typer.Option("--proxies", description="Start the servers behind proxies, for `cut-off` and `delay`.")
+    ] = False,
+    background: Annotated[
+        bool, typer.Option("--background", description="Return when ready. Stop it with `down`.")
+    ] = False,
+    timeout: Annotated[float, typer.Option(ge=1.0, description="Seconds to wait until it is ready.")] = 60.0,
     as_json: JsonOption = False,
 ) -> None:
     """Start PD and stores on this machine.
@@ -178,7 +187,7 @@ def _start_in_background(timeout: float) -> None:
 @command("pytikv cluster down", "pytikv cluster down shop --delete")
 def down(
     name: NameArgument = None,
-    delete: Annotated[bool, typer.Option("--delete", help="Also delete the data of a named cluster.")] = False,
+    delete: Annotated[bool, typer.Option("--delete", description="Also delete the data of a named cluster.")] = False,
     as_json: JsonOption = False,
 ) -> None:
     """Stop a cluster. Only the data of named clusters is kept."""
@@ -227,8 +236,8 @@ def ps(as_json: JsonOption = False) -> None:
 @command("pytikv cluster status --watch")
 def status(
     name: NameArgument = None,
-    watch: Annotated[bool, typer.Option("--watch", help="Refresh every second until interrupted.")] = False,
-    check: Annotated[bool, typer.Option("--check", help="Exit with code 1 if there is a problem.")] = False,
+    watch: Annotated[bool, typer.Option("--watch", description="Refresh every second until interrupted.")] = False,
+    check: Annotated[bool, typer.Option("--check", description="Exit with code 1 if there is a problem.")] = False,
     as_json: JsonOption = False,
 ) -> None:
     """Show the servers of a cluster, and its problems.
@@ -267,10 +276,10 @@ def _show(found: Report, as_json: bool) -> None:
 
 @command("pytikv cluster logs 2 -n 50")
 def logs(
-    server: Annotated[str | None, typer.Argument(metavar="STORE|pd", help="The server. Default: all.")] = None,
+    server: Annotated[str | None, typer.Argument(metavar="STORE|pd", description="The server. Default: all.")] = None,
     lines: Annotated[
         int | None,
-        typer.Option("--lines", "-n", min=1, help="Number of lines. Default: 20 on a terminal, otherwise all."),
+        typer.Option("--lines", "-n", ge=1, description="Number of lines. Default: 20 on a terminal, otherwise all."),
     ] = None,
     flags: ClusterFlags = ClusterFlags(),
 ) -> None:
@@ -343,7 +352,9 @@ def resume(server: ServerArgument, flags: ClusterFlags = ClusterFlags()) -> None
 @command("pytikv cluster cut-off 2", "pytikv cluster cut-off 2 --silently")
 def cut_off(
     server: ServerArgument,
-    silently: Annotated[bool, typer.Option("--silently", help="Keep connections open, but let no data pass.")] = False,
+    silently: Annotated[
+        bool, typer.Option("--silently", description="Keep connections open, but let no data pass.")
+    ] = False,
     flags: ClusterFlags = ClusterFlags(),
 ) -> None:
     """Cut a server off from clients. The other servers can still reach it.
@@ -356,7 +367,7 @@ def cut_off(
 @command("pytikv cluster delay 2 --latency 0.2")
 def delay(
     server: ServerArgument,
-    latency: Annotated[float, typer.Option(min=0.0, max=60.0, help="Delay in seconds. 0 ends it.")] = 0.2,
+    latency: Annotated[float, typer.Option(ge=0.0, le=60.0, description="Delay in seconds. 0 ends it.")] = 0.2,
     flags: ClusterFlags = ClusterFlags(),
 ) -> None:
     """Delay the responses of a server to clients.
@@ -374,8 +385,8 @@ def isolate(store: StoreArgument, flags: ClusterFlags = ClusterFlags()) -> None:
 
 @command("pytikv cluster partition 1 2,3")
 def partition(
-    one: Annotated[str, typer.Argument(metavar="STORE,...", help="The stores of one side.")],
-    other: Annotated[str, typer.Argument(metavar="STORE,...", help="The stores of the other side.")],
+    one: Annotated[str, typer.Argument(metavar="STORE,...", description="The stores of one side.")],
+    other: Annotated[str, typer.Argument(metavar="STORE,...", description="The stores of the other side.")],
     flags: ClusterFlags = ClusterFlags(),
 ) -> None:
     """Disconnect two groups of stores from each other."""
@@ -391,7 +402,7 @@ def heal(flags: ClusterFlags = ClusterFlags()) -> None:
 @command("pytikv cluster slow 2 --latency 0.1")
 def slow(
     store: StoreArgument,
-    latency: Annotated[float, typer.Option(min=0.0, max=60.0, help="Delay in seconds. 0 ends it.")] = 0.05,
+    latency: Annotated[float, typer.Option(ge=0.0, le=60.0, description="Delay in seconds. 0 ends it.")] = 0.05,
     flags: ClusterFlags = ClusterFlags(),
 ) -> None:
     """Delay the messages of a store to the other stores."""
@@ -401,7 +412,7 @@ def slow(
 @command("pytikv cluster fill-disk 2", "pytikv cluster fill-disk 2 --off")
 def fill_disk(
     store: StoreArgument,
-    off: Annotated[bool, typer.Option("--off", help="End the fault.")] = False,
+    off: Annotated[bool, typer.Option("--off", description="End the fault.")] = False,
     flags: ClusterFlags = ClusterFlags(),
 ) -> None:
     """Make the writes of a store fail as if its disk were full."""
@@ -422,7 +433,7 @@ def remove_store(store: StoreArgument, flags: ClusterFlags = ClusterFlags()) -> 
 
 @command("pytikv cluster transfer-leader 2 store-3")
 def transfer_leader(
-    region: Annotated[int, typer.Argument(help="Id of the region, from `pytikv regions`.")],
+    region: Annotated[int, typer.Argument(description="Id of the region, from `pytikv regions`.")],
     store: StoreArgument,
     flags: ClusterFlags = ClusterFlags(),
 ) -> None:
@@ -432,7 +443,7 @@ def transfer_leader(
 
 @command("pytikv cluster split user_5000")
 def split(
-    keys: Annotated[list[str], typer.Argument(metavar="KEY", help="Transactional keys (escaped).")],
+    keys: Annotated[list[str], typer.Argument(metavar="KEY", description="Transactional keys (escaped).")],
     flags: ClusterFlags = ClusterFlags(),
 ) -> None:
     """Split regions at the given keys."""

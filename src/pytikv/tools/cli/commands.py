@@ -107,7 +107,9 @@ def _version(wanted: bool) -> None:
 def _options(
     version: Annotated[
         bool,
-        typer.Option("--version", metavar="", callback=_version, is_eager=True, help="Print the version and exit."),
+        typer.Option(
+            "--version", metavar="", callback=_version, is_eager=True, description="Print the version and exit."
+        ),
     ] = False,
 ) -> None:
     """Use TiKV from the command line: an embedded store, a local server or a real cluster, selected by a URL.

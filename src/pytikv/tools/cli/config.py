@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 def config(
     action: Annotated[
         Literal["show"] | None,
-        typer.Argument(help="show: also print the source, meaning and allowed values of each option."),
+        typer.Argument(description="show: also print the source, meaning and allowed values of each option."),
     ] = None,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,

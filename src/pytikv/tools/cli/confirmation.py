@@ -9,8 +9,10 @@ import typer
 
 from pytikv.tools.cli.failures import USAGE, Failure
 
-YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Delete without confirmation.")]
-AllOption = Annotated[bool, typer.Option("--all", help="Confirm that a deletion is meant to have no prefix or bound.")]
+YesOption = Annotated[bool, typer.Option("--yes", "-y", description="Delete without confirmation.")]
+AllOption = Annotated[
+    bool, typer.Option("--all", description="Confirm that a deletion is meant to have no prefix or bound.")
+]
 
 
 def refuse_empty(advice: str, **arguments: str | None) -> None:

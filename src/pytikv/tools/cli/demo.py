@@ -52,33 +52,43 @@ _TITLES = {
     cls=BinariesCommand,
 )
 def demo(
-    path: Annotated[str | None, typer.Argument(help="Directory of an embedded store. Default: temporary.")] = None,
+    path: Annotated[
+        str | None, typer.Argument(description="Directory of an embedded store. Default: temporary.")
+    ] = None,
     url: Annotated[
         str | None,
-        typer.Option(envvar="PYTIKV_URL", help="Use this store instead: tikv://HOST:PORT or embedded:///PATH."),
+        typer.Option(envvar="PYTIKV_URL", description="Use this store instead: tikv://HOST:PORT or embedded:///PATH."),
     ] = None,
-    days: Annotated[int, typer.Option(min=1, max=365, help="Number of days of flights to load, from January 1.")] = 90,
-    everything: Annotated[bool, typer.Option("--all", help="Load the flights of the whole year.")] = False,
-    rows: Annotated[int | None, typer.Option(min=1, help="Maximum rows in each table. Default: all.")] = None,
-    jobs: Annotated[int, typer.Option(min=1, max=64, help="Number of transactions at once while loading.")] = 4,
-    buyers: Annotated[int, typer.Option(min=0, max=256, help="Number of concurrent buyers. 0: no sale.")] = 32,
-    seats: Annotated[int, typer.Option(min=1, help="Approximate number of seats in each sale.")] = 640,
+    days: Annotated[
+        int, typer.Option(ge=1, le=365, description="Number of days of flights to load, from January 1.")
+    ] = 90,
+    everything: Annotated[bool, typer.Option("--all", description="Load the flights of the whole year.")] = False,
+    rows: Annotated[int | None, typer.Option(ge=1, description="Maximum rows in each table. Default: all.")] = None,
+    jobs: Annotated[int, typer.Option(ge=1, le=64, description="Number of transactions at once while loading.")] = 4,
+    buyers: Annotated[int, typer.Option(ge=0, le=256, description="Number of concurrent buyers. 0: no sale.")] = 32,
+    seats: Annotated[int, typer.Option(ge=1, description="Approximate number of seats in each sale.")] = 640,
     compare: Annotated[
-        bool, typer.Option("--compare", help="Repeat the sale to compare the locking strategies. Takes longer.")
+        bool, typer.Option("--compare", description="Repeat the sale to compare the locking strategies. Takes longer.")
     ] = False,
     cluster: Annotated[
-        bool, typer.Option("--cluster", help="Only sell seats, on a local cluster that loses a store during the sale.")
+        bool,
+        typer.Option(
+            "--cluster", description="Only sell seats, on a local cluster that loses a store during the sale."
+        ),
     ] = False,
     binaries: BinariesOption = None,
     svg: Annotated[
         Path | None,
-        typer.Option(metavar="FILE", dir_okay=False, help="Write an SVG chart of the comparison. Implies --compare."),
+        typer.Option(
+            metavar="FILE", dir_okay=False, description="Write an SVG chart of the comparison. Implies --compare."
+        ),
     ] = None,
     serve_metrics: Annotated[
-        str | None, typer.Option(metavar="[HOST:]PORT", help="Serve metrics for Prometheus at this address.")
+        str | None, typer.Option(metavar="[HOST:]PORT", description="Serve metrics for Prometheus at this address.")
     ] = None,
     keep: Annotated[
-        float, typer.Option(min=0, metavar="SECONDS", help="Then generate traffic for this time, or until Ctrl-C.")
+        float,
+        typer.Option(ge=0, metavar="SECONDS", description="Then generate traffic for this time, or until Ctrl-C."),
     ] = 0.0,
     as_json: JsonOption = False,
 ) -> None:

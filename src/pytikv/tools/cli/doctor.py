@@ -35,7 +35,7 @@ _SIGNS = {"ok": "✓", "info": "i", "warning": "!", "critical": "✗", "unknown"
 def doctor(
     flags: DutyFlags = DutyFlags(),
     url: UrlOption = DEFAULT_URL,
-    timeout: Annotated[float, typer.Option(min=1.0, max=3600.0, help="Total time limit in seconds.")] = 30.0,
+    timeout: Annotated[float, typer.Option(ge=1.0, le=3600.0, description="Total time limit in seconds.")] = 30.0,
     as_json: JsonOption = False,
 ) -> None:
     """Examine a cluster, this process, and overdue maintenance.

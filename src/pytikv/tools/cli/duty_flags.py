@@ -18,7 +18,7 @@ _BACKUP_AGE_S: Final = 26 * 3600.0
 LifeTimeOption = Annotated[
     float,
     typer.Option(
-        min=0, max=10 * 365 * 86_400, help="Seconds to keep old versions. Must exceed the longest transaction."
+        ge=0, le=10 * 365 * 86_400, description="Seconds to keep old versions. Must exceed the longest transaction."
     ),
 ]
 
@@ -29,11 +29,11 @@ class DutyFlags:
 
     tables: TablesOption = None
     backups: Annotated[
-        str | None, typer.Option(metavar="FOLDER", help="Check that this folder has a recent backup.")
+        str | None, typer.Option(metavar="FOLDER", description="Check that this folder has a recent backup.")
     ] = None
-    backup_age: Annotated[float | None, typer.Option(min=1, help="How old the newest backup may be. Default: 26h.")] = (
-        None
-    )
+    backup_age: Annotated[
+        float | None, typer.Option(ge=1, description="How old the newest backup may be. Default: 26h.")
+    ] = None
     life_time: LifeTimeOption = 600.0
 
     def scope(self, *, for_sweeps: bool = False) -> Scope:

@@ -12,7 +12,7 @@ import typer
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
 
-FORMAT = typer.Option("--format", help="Format of the file. Default: by its name.")
+FORMAT = typer.Option("--format", description="Format of the file. Default: by its name.")
 """Each command has its own choice of formats."""
 
 _BAD_SHOWN = 10
@@ -25,25 +25,29 @@ class InputFlags:
 
     sheet: Annotated[
         str | None,
-        typer.Option(metavar="NAME", help="Name or number of a workbook's sheet. Default: the one with the columns."),
+        typer.Option(
+            metavar="NAME", description="Name or number of a workbook's sheet. Default: the one with the columns."
+        ),
     ] = None
     escapes: Annotated[
         str | None,
-        typer.Option(metavar="backslash|none", help="Whether a backslash begins an escape. Default: detected."),
+        typer.Option(metavar="backslash|none", description="Whether a backslash begins an escape. Default: detected."),
     ] = None
     delimiter: Annotated[
         str | None,
-        typer.Option(metavar="CHAR", help="CSV separator: one character, or tab. Default: detected from the header."),
+        typer.Option(
+            metavar="CHAR", description="CSV separator: one character, or tab. Default: detected from the header."
+        ),
     ] = None
-    columns: Annotated[str | None, typer.Option(metavar="NAMES", help="Column names for a file without a header.")] = (
-        None
-    )
+    columns: Annotated[
+        str | None, typer.Option(metavar="NAMES", description="Column names for a file without a header.")
+    ] = None
     spreadsheet: Annotated[
-        bool, typer.Option(help="Remove the apostrophe that an export puts before a formula in CSV.")
+        bool, typer.Option(description="Remove the apostrophe that an export puts before a formula in CSV.")
     ] = True
     resume: Annotated[
         Path | None,
-        typer.Option(metavar="FILE", help="Store the progress in FILE, so that the same command can resume."),
+        typer.Option(metavar="FILE", description="Store the progress in FILE, so that the same command can resume."),
     ] = None
 
     def column_names(self) -> tuple[str, ...] | None:
@@ -58,11 +62,11 @@ class CsvFlags:
     delimiter: Annotated[
         str | None,
         typer.Option(
-            metavar="CHAR", help="CSV separator: one character, or tab. Default: tab for .tsv, otherwise comma."
+            metavar="CHAR", description="CSV separator: one character, or tab. Default: tab for .tsv, otherwise comma."
         ),
     ] = None
     spreadsheet: Annotated[
-        bool, typer.Option(help="Escape the CSV cells that a spreadsheet would run as formulas.")
+        bool, typer.Option(description="Escape the CSV cells that a spreadsheet would run as formulas.")
     ] = True
 
 

@@ -30,9 +30,10 @@ _WAITING: Final = "waiting up to 100 s, until all readers know the new safe poin
 )
 def gc(
     life_time: LifeTimeOption = 600.0,
-    every: Annotated[float | None, typer.Option(min=1, help="Repeat after this many seconds.")] = None,
+    every: Annotated[float | None, typer.Option(ge=1, description="Repeat after this many seconds.")] = None,
     delete_barrier: Annotated[
-        str | None, typer.Option(metavar="NAME", help="Only delete this barrier, which holds garbage collection back.")
+        str | None,
+        typer.Option(metavar="NAME", description="Only delete this barrier, which holds garbage collection back."),
     ] = None,
     yes: YesOption = False,
     url: UrlOption = DEFAULT_URL,

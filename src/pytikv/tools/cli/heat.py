@@ -27,14 +27,18 @@ if TYPE_CHECKING:
 def heat(
     seconds: Annotated[
         float | None,
-        typer.Option("--for", min=0, help="How long to sample. Default: until Ctrl-C on a terminal, otherwise once."),
+        typer.Option(
+            "--for", ge=0, description="How long to sample. Default: until Ctrl-C on a terminal, otherwise once."
+        ),
     ] = None,
     every: Annotated[
         float | None,
-        typer.Option(min=0.1, help="Time between samples. Default: the stores' heartbeat interval, at most 10 s."),
+        typer.Option(
+            ge=0.1, description="Time between samples. Default: the stores' heartbeat interval, at most 10 s."
+        ),
     ] = None,
     html: Annotated[
-        Path | None, typer.Option(dir_okay=False, help="Also write the heat map as a self-contained HTML page.")
+        Path | None, typer.Option(dir_okay=False, description="Also write the heat map as a self-contained HTML page.")
     ] = None,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,

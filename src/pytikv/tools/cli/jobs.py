@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 from collections.abc import Callable, Coroutine, Iterator
-from typing import TYPE_CHECKING, Annotated, Any, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Final, Protocol
 
 import typer
 
@@ -21,23 +21,22 @@ if TYPE_CHECKING:
     from pytikv.jobs.checkpoints import Directory
     from pytikv.jobs.status import JobStatus
 
-T = TypeVar("T")
 
 _COLUMNS: Final = ["job", "done", "speed", "limit", "time left", "last step"]
 _MAX_OTHER_KEYS: Final = 10_000
 _STALLED_S: Final = 60
 """After this many seconds without a step, a job is listed without a speed and without an estimate of the time left."""
 
-JobArgument = Annotated[str, typer.Argument(metavar="JOB", help="The name that `pytikv jobs ls` shows.")]
+JobArgument = Annotated[str, typer.Argument(metavar="JOB", description="The name that `pytikv jobs ls` shows.")]
 FolderOption = Annotated[
     str | None,
     typer.Option(
-        "--folder", metavar="FOLDER", help="Use the jobs in this backup folder instead of those in the database."
+        "--folder", metavar="FOLDER", description="Use the jobs in this backup folder instead of those in the database."
     ),
 ]
 TableOption = Annotated[
     str | None,
-    typer.Option("--table", metavar="TABLE", help="The job's table, if several tables have a job of that name."),
+    typer.Option("--table", metavar="TABLE", description="The job's table, if several tables have a job of that name."),
 ]
 
 
@@ -108,7 +107,7 @@ class _StoreJobs:
 
         self._call(free_name, name, self._directories[name, True])
 
-    def _call(self, function: Callable[..., Coroutine[Any, Any, T]], *arguments: Any) -> T:
+    def _call[T](self, function: Callable[..., Coroutine[Any, Any, T]], *arguments: Any) -> T:
         from pytikv.client.txn.for_tables.access import core_of, runtime_of
 
         return runtime_of(self._db).run(function(core_of(self._db), *arguments))
@@ -145,7 +144,8 @@ def ls(url: UrlOption = DEFAULT_URL, folder: FolderOption = None, as_json: JsonO
 def limit(
     name: JobArgument,
     rate: Annotated[
-        str, typer.Argument(help="Rows per second, or bytes such as 20MB for a backup, restore or copy; or none.")
+        str,
+        typer.Argument(description="Rows per second, or bytes such as 20MB for a backup, restore or copy; or none."),
     ],
     url: UrlOption = DEFAULT_URL,
     folder: FolderOption = None,

@@ -24,9 +24,9 @@ if TYPE_CHECKING:
 
 _EXTRA = {"httpx2", "msgspec", "yaml"}
 
-Name = Annotated[str, typer.Argument(help="Name of the cluster.")]
-TimeoutOption = Annotated[float, typer.Option(min=0.0, help="Seconds to wait until the cluster is ready.")]
-WaitOption = Annotated[bool, typer.Option("--wait", help="Wait until the cluster is ready.")]
+Name = Annotated[str, typer.Argument(description="Name of the cluster.")]
+TimeoutOption = Annotated[float, typer.Option(ge=0.0, description="Seconds to wait until the cluster is ready.")]
+WaitOption = Annotated[bool, typer.Option("--wait", description="Wait until the cluster is ready.")]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -36,12 +36,12 @@ class Flags:
     namespace: Annotated[
         str | None,
         typer.Option(
-            "--namespace", "-n", metavar="NAME", help="Namespace of the cluster. Default: that of the context."
+            "--namespace", "-n", metavar="NAME", description="Namespace of the cluster. Default: that of the context."
         ),
     ] = None
     context: Annotated[
         str | None,
-        typer.Option("--context", metavar="NAME", help="Context in the kubeconfig. Default: the current one."),
+        typer.Option("--context", metavar="NAME", description="Context in the kubeconfig. Default: the current one."),
     ] = None
     as_json: JsonOption = False
 
@@ -77,7 +77,7 @@ def _advice(error: Exception) -> str:
 
 @command("pytikv k8s ls -A")
 def ls(
-    all_namespaces: Annotated[bool, typer.Option("--all-namespaces", "-A", help="List all namespaces.")] = False,
+    all_namespaces: Annotated[bool, typer.Option("--all-namespaces", "-A", description="List all namespaces.")] = False,
     flags: Flags = Flags(),
 ) -> None:
     """List the clusters."""
@@ -135,24 +135,30 @@ def _record(state: ClusterState) -> dict[str, Any]:
 class SpecFlags:
     """What a new cluster is like. The fields are arguments of `OperatorClient.create_tikv_cluster`."""
 
-    pd: Annotated[int, typer.Option(min=1, help="Number of PD members.")] = 3
-    tikv: Annotated[int, typer.Option(min=1, help="Number of TiKV stores.")] = 3
-    storage: Annotated[str, typer.Option(metavar="SIZE", help="Volume size of each store.")] = "100Gi"
-    pd_storage: Annotated[str, typer.Option(metavar="SIZE", help="Volume size of each PD member.")] = "10Gi"
-    storage_class: Annotated[str | None, typer.Option(metavar="NAME", help="Storage class of the volumes.")] = None
-    version: Annotated[str | None, typer.Option(metavar="VERSION", help="Version of PD and TiKV.")] = None
-    tls: Annotated[bool, typer.Option("--tls", help="Encrypt and authenticate all connections.")] = False
-    pd_config: Annotated[Path | None, typer.Option(help="TOML file with PD's settings.")] = None
-    tikv_config: Annotated[Path | None, typer.Option(help="TOML file with TiKV's settings.")] = None
-    operator: Annotated[str | None, typer.Option(metavar="v1|v2", help="v1 or v2, if both are installed.")] = None
+    pd: Annotated[int, typer.Option(ge=1, description="Number of PD members.")] = 3
+    tikv: Annotated[int, typer.Option(ge=1, description="Number of TiKV stores.")] = 3
+    storage: Annotated[str, typer.Option(metavar="SIZE", description="Volume size of each store.")] = "100Gi"
+    pd_storage: Annotated[str, typer.Option(metavar="SIZE", description="Volume size of each PD member.")] = "10Gi"
+    storage_class: Annotated[str | None, typer.Option(metavar="NAME", description="Storage class of the volumes.")] = (
+        None
+    )
+    version: Annotated[str | None, typer.Option(metavar="VERSION", description="Version of PD and TiKV.")] = None
+    tls: Annotated[bool, typer.Option("--tls", description="Encrypt and authenticate all connections.")] = False
+    pd_config: Annotated[Path | None, typer.Option(description="TOML file with PD's settings.")] = None
+    tikv_config: Annotated[Path | None, typer.Option(description="TOML file with TiKV's settings.")] = None
+    operator: Annotated[str | None, typer.Option(metavar="v1|v2", description="v1 or v2, if both are installed.")] = (
+        None
+    )
     api_version: Annotated[
         int | None,
-        typer.Option(metavar="1|2", help="TiKV's API version; 2 is recommended. Fixed once there is data. Default: 1."),
+        typer.Option(
+            metavar="1|2", description="TiKV's API version; 2 is recommended. Fixed once there is data. Default: 1."
+        ),
     ] = None
     overrides: Annotated[
         Path | None,
         typer.Option(
-            metavar="FILE", help="YAML or JSON merge patch for the cluster; with operator v2, one for each kind."
+            metavar="FILE", description="YAML or JSON merge patch for the cluster; with operator v2, one for each kind."
         ),
     ] = None
 
@@ -184,8 +190,8 @@ def create(
 @command("pytikv k8s scale orders --tikv 5 --wait")
 def scale(
     name: Name,
-    pd: Annotated[int | None, typer.Option(min=1, help="Number of PD members.")] = None,
-    tikv: Annotated[int | None, typer.Option(min=1, help="Number of TiKV stores.")] = None,
+    pd: Annotated[int | None, typer.Option(ge=1, description="Number of PD members.")] = None,
+    tikv: Annotated[int | None, typer.Option(ge=1, description="Number of TiKV stores.")] = None,
     wait: WaitOption = False,
     timeout: TimeoutOption = 3600.0,
     flags: Flags = Flags(),
@@ -197,9 +203,10 @@ def scale(
 @command("pytikv k8s upgrade orders v8.5.7 --wait")
 def upgrade(
     name: Name,
-    version: Annotated[str, typer.Argument(help="The new version, such as v8.5.7.")],
+    version: Annotated[str, typer.Argument(description="The new version, such as v8.5.7.")],
     allow_downgrade: Annotated[
-        bool, typer.Option("--allow-downgrade", help="Accept a lower minor version, which may not open the data.")
+        bool,
+        typer.Option("--allow-downgrade", description="Accept a lower minor version, which may not open the data."),
     ] = False,
     wait: WaitOption = False,
     timeout: TimeoutOption = 3600.0,
@@ -258,11 +265,13 @@ def delete(
     name: Name,
     yes: YesOption = False,
     delete_data: Annotated[
-        bool, typer.Option("--delete-data", help="Delete the volume claims too, and with them the data.")
+        bool, typer.Option("--delete-data", description="Delete the volume claims too, and with them the data.")
     ] = False,
     for_good: Annotated[
         bool,
-        typer.Option("--for-good", help="With operator v2, accept that no cluster can start from the kept volumes."),
+        typer.Option(
+            "--for-good", description="With operator v2, accept that no cluster can start from the kept volumes."
+        ),
     ] = False,
     flags: Flags = Flags(),
 ) -> None:
@@ -322,9 +331,9 @@ def _exists(client: OperatorClient, state: ClusterState) -> bool:
 def connect(
     name: Name,
     port_forward: Annotated[
-        bool, typer.Option("--port-forward", help="Connect through the API server, from outside of Kubernetes.")
+        bool, typer.Option("--port-forward", description="Connect through the API server, from outside of Kubernetes.")
     ] = False,
-    timeout: Annotated[float, typer.Option(min=0.1, help="Time limit in seconds.")] = 30.0,
+    timeout: Annotated[float, typer.Option(ge=0.1, description="Time limit in seconds.")] = 30.0,
     flags: Flags = Flags(),
 ) -> None:
     """Test the connection to a cluster, and print its URL for --url, PYTIKV_URL and `connect`."""

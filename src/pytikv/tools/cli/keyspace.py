@@ -42,9 +42,9 @@ def find_keyspaces(url: str) -> list[Keyspace]:
 
 @command("pytikv keyspace create shop", "pytikv keyspace create shop --exist-ok")
 def create(
-    name: Annotated[str, typer.Argument(help="Up to 64 letters, digits, - and _.")],
+    name: Annotated[str, typer.Argument(description="Up to 64 letters, digits, - and _.")],
     exist_ok: Annotated[
-        bool, typer.Option("--exist-ok", help="Accept a keyspace that exists. Otherwise exit with code 1.")
+        bool, typer.Option("--exist-ok", description="Accept a keyspace that exists. Otherwise exit with code 1.")
     ] = False,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,

@@ -31,12 +31,16 @@ if TYPE_CHECKING:
 )
 def maintain(
     flags: DutyFlags = DutyFlags(),
-    once: Annotated[bool, typer.Option("--once", help="Run each task once and exit, as for cron.")] = False,
-    every: Annotated[float, typer.Option(min=0.1, max=3600, help="Pause between two sweeps or checks.")] = 60.0,
-    gc_every: Annotated[float, typer.Option(min=1, max=43_200, help="Pause between two garbage collections.")] = 300.0,
+    once: Annotated[bool, typer.Option("--once", description="Run each task once and exit, as for cron.")] = False,
+    every: Annotated[float, typer.Option(ge=0.1, le=3600, description="Pause between two sweeps or checks.")] = 60.0,
+    gc_every: Annotated[
+        float, typer.Option(ge=1, le=43_200, description="Pause between two garbage collections.")
+    ] = 300.0,
     metrics: Annotated[
         str | None,
-        typer.Option(metavar="[HOST:]PORT", help="Serve /metrics, /health and /ready. The host defaults to 127.0.0.1."),
+        typer.Option(
+            metavar="[HOST:]PORT", description="Serve /metrics, /health and /ready. The host defaults to 127.0.0.1."
+        ),
     ] = None,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,

@@ -21,25 +21,29 @@ if TYPE_CHECKING:
     "pytikv monitoring init watch --target app1:9464 --target app2:9464 --url tikv://127.0.0.1:2379",
 )
 def init(
-    directory: Annotated[Path, typer.Argument(metavar="DIR", help="Directory to write to. Created if missing.")],
+    directory: Annotated[Path, typer.Argument(metavar="DIR", description="Directory to write to. Created if missing.")],
     target: Annotated[
         list[str] | None,
         typer.Option(
-            metavar="HOST:PORT", help="Metrics address of a program. Can be repeated. Default: 127.0.0.1:9464."
+            metavar="HOST:PORT", description="Metrics address of a program. Can be repeated. Default: 127.0.0.1:9464."
         ),
     ] = None,
     url: Annotated[
         str | None,
-        typer.Option(metavar="URL", help="Also monitor the servers of this cluster. PD is asked for its stores."),
+        typer.Option(
+            metavar="URL", description="Also monitor the servers of this cluster. PD is asked for its stores."
+        ),
     ] = None,
     store: Annotated[
-        list[str] | None, typer.Option(metavar="HOST:PORT", help="Status address of a store. Can be repeated.")
+        list[str] | None, typer.Option(metavar="HOST:PORT", description="Status address of a store. Can be repeated.")
     ] = None,
-    pd: Annotated[list[str] | None, typer.Option(metavar="HOST:PORT", help="Address of a PD. Can be repeated.")] = None,
+    pd: Annotated[
+        list[str] | None, typer.Option(metavar="HOST:PORT", description="Address of a PD. Can be repeated.")
+    ] = None,
     scrape_interval: Annotated[
-        float, typer.Option(min=0.001, max=86_400, help="How often Prometheus reads the metrics.")
+        float, typer.Option(ge=0.001, le=86_400, description="How often Prometheus reads the metrics.")
     ] = 15.0,
-    force: Annotated[bool, typer.Option("--force", help="Replace existing files that differ.")] = False,
+    force: Annotated[bool, typer.Option("--force", description="Replace existing files that differ.")] = False,
     as_json: JsonOption = False,
 ) -> None:
     """Write prometheus.yml, rules, dashboards, Grafana's provisioning and a compose file into DIR.

@@ -23,13 +23,16 @@ if TYPE_CHECKING:
     "pytikv mvcc --check --url embedded:///var/lib/app",
 )
 def mvcc(
-    key: Annotated[str | None, typer.Argument(help=r"Key, escaped: \xNN for a byte, \\ for a backslash.")] = None,
+    key: Annotated[
+        str | None, typer.Argument(description=r"Key, escaped: \xNN for a byte, \\ for a backslash.")
+    ] = None,
     start_ts: Annotated[
         int | None,
-        typer.Option(metavar="TIMESTAMP", help="Show what this transaction wrote or locked, instead of a key."),
+        typer.Option(metavar="TIMESTAMP", description="Show what this transaction wrote or locked, instead of a key."),
     ] = None,
     check: Annotated[
-        bool, typer.Option("--check", help="Check all records of an embedded store. Exit code 1 if any is damaged.")
+        bool,
+        typer.Option("--check", description="Check all records of an embedded store. Exit code 1 if any is damaged."),
     ] = False,
     raw: RawOption = False,
     url: UrlOption = DEFAULT_URL,

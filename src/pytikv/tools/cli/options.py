@@ -35,10 +35,9 @@ SECONDS: Final = "SECONDS"
 
 
 def accept_durations(info: ParameterInfo, *, is_whole: bool) -> None:
-    """Let an option take durations too. The command still gets seconds, within the option's `min` and `max`."""
+    """Let an option take durations too. The command still gets seconds, within the option's `ge` and `le`."""
     low = -math.inf if info.min is None else info.min
     high = math.inf if info.max is None else info.max
-    # A `partial` would not do: older releases of typer need a parser that has a `__name__`.
     info.parser = lambda given: _seconds(given, low=low, high=high, is_whole=is_whole)
     info.min = info.max = None
     info.metavar = "DURATION"
@@ -94,16 +93,16 @@ UrlOption = Annotated[
         "--url",
         metavar="URL",
         envvar="PYTIKV_URL",
-        help="The store: tikv://HOST:PORT[,...] or embedded:///PATH, with options such as ?timeout=5.",
+        description="The store: tikv://HOST:PORT[,...] or embedded:///PATH, with options such as ?timeout=5.",
         show_default=True,
         callback=_url,
     ),
 ]
-JsonOption = Annotated[bool, typer.Option("--json", help="Print JSON, one object per line.")]
-RawOption = Annotated[bool, typer.Option("--raw", help="Print values unchanged, not escaped.")]
+JsonOption = Annotated[bool, typer.Option("--json", description="Print JSON, one object per line.")]
+RawOption = Annotated[bool, typer.Option("--raw", description="Print values unchanged, not escaped.")]
 Encoding = Literal["text", "escaped", "hex", "base64"]
 EncodingOption = Annotated[
-    Encoding, typer.Option(help="Format of keys and values: text (UTF-8), escaped, hex or base64.")
+    Encoding, typer.Option(description="Format of keys and values: text (UTF-8), escaped, hex or base64.")
 ]
 
 
@@ -179,14 +178,20 @@ class Command(NamedTuple):
         name, function = command_name(self.function.__name__), _for_typer(self.function)
         text, epilog = _help(self.function), epilog_of(self.examples)
         if self.panels is None:
-            app.command(name, cls=self.cls, help=text, epilog=epilog, rich_help_panel=panel)(function)
+            app.command(name, cls=self.cls, description=text, epilog=epilog, rich_help_panel=panel)(function)
             return
         parent = typer.Typer(no_args_is_help=self.needs_subcommand, invoke_without_command=not self.needs_subcommand)
         for heading, subcommands in self.panels.items():
             for subcommand in subcommands:
                 subcommand.add_to(parent, heading)
         app.add_typer(
-            parent, name=name, cls=_CheckedGroup, callback=function, help=text, epilog=epilog, rich_help_panel=panel
+            parent,
+            name=name,
+            cls=_CheckedGroup,
+            callback=function,
+            description=text,
+            epilog=epilog,
+            rich_help_panel=panel,
         )
 
 

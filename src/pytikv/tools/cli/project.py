@@ -19,7 +19,9 @@ _KEYS: Final = ("folder", "tables")
 
 FolderOption = Annotated[
     str | None,
-    typer.Option("--folder", metavar="FOLDER", help="The folder of migrations. Default: `folder` in pyproject.toml."),
+    typer.Option(
+        "--folder", metavar="FOLDER", description="The folder of migrations. Default: `folder` in pyproject.toml."
+    ),
 ]
 ModulesOption = Annotated[
     list[str] | None,
@@ -27,7 +29,7 @@ ModulesOption = Annotated[
         "--tables",
         metavar="MODULE",
         envvar="PYTIKV_TABLES",
-        help="Module with the tables, such as shop.tables. Repeatable. Default: `tables` in pyproject.toml.",
+        description="Module with the tables, such as shop.tables. Repeatable. Default: `tables` in pyproject.toml.",
     ),
 ]
 

@@ -28,7 +28,7 @@ _DELETE_BATCH = 512
 
 @command("pytikv get user_1", r"pytikv get 'bin\x00key' --raw")
 def get(
-    keys: Annotated[list[str], typer.Argument(metavar="KEY", help=_KEY_HELP)],
+    keys: Annotated[list[str], typer.Argument(metavar="KEY", description=_KEY_HELP)],
     flags: PairFlags = PairFlags(),
 ) -> None:
     """Print the values of one or more keys. The exit code is 1 if a key does not exist.
@@ -71,16 +71,17 @@ def _ttls(client: RawClient, keys: Iterable[bytes]) -> dict[bytes, int | None]:
 
 @command("pytikv put user_1 Ada --ttl 60", "pytikv put picture --file me.png", r"pytikv put home 'C:\Users\ada' --raw")
 def put(
-    key: Annotated[str, typer.Argument(help=_KEY_HELP)],
-    value: Annotated[str | None, typer.Argument(help="Value, escaped. - reads standard input.")] = None,
-    file: Annotated[Path | None, typer.Option("--file", help="Read the value from a file, unchanged.")] = None,
-    raw: Annotated[bool, typer.Option("--raw", help="Take the value unchanged, not escaped.")] = False,
+    key: Annotated[str, typer.Argument(description=_KEY_HELP)],
+    value: Annotated[str | None, typer.Argument(description="Value, escaped. - reads standard input.")] = None,
+    file: Annotated[Path | None, typer.Option("--file", description="Read the value from a file, unchanged.")] = None,
+    raw: Annotated[bool, typer.Option("--raw", description="Take the value unchanged, not escaped.")] = False,
     ttl: Annotated[
         int | None,
-        typer.Option(metavar="SECONDS", min=1, help="Seconds until the key expires. Default: never."),
+        typer.Option(metavar="SECONDS", ge=1, description="Seconds until the key expires. Default: never."),
     ] = None,
     if_absent: Annotated[
-        bool, typer.Option("--if-absent", help="Write only if the key does not exist. Otherwise exit with code 1.")
+        bool,
+        typer.Option("--if-absent", description="Write only if the key does not exist. Otherwise exit with code 1."),
     ] = False,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
@@ -115,12 +116,12 @@ def _value(value: str | None, file: Path | None, *, raw: bool) -> bytes:
 
 @command("pytikv delete user_1 user_2", "pytikv delete --prefix user_ --yes")
 def delete(
-    keys: Annotated[list[str] | None, typer.Argument(metavar="KEY", help=_KEY_HELP)] = None,
+    keys: Annotated[list[str] | None, typer.Argument(metavar="KEY", description=_KEY_HELP)] = None,
     prefix: Annotated[
-        str | None, typer.Option(metavar="PREFIX", help="Delete all keys with this prefix (escaped).")
+        str | None, typer.Option(metavar="PREFIX", description="Delete all keys with this prefix (escaped).")
     ] = None,
-    all_: Annotated[bool, typer.Option("--all", help="Delete all raw keys of the keyspace.")] = False,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Delete a prefix without confirmation.")] = False,
+    all_: Annotated[bool, typer.Option("--all", description="Delete all raw keys of the keyspace.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", "-y", description="Delete a prefix without confirmation.")] = False,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:
@@ -153,15 +154,21 @@ def delete(
 
 @command("pytikv scan user_ --limit 10", "pytikv scan --start a --end b --json")
 def scan(
-    prefix: Annotated[str, typer.Argument(help="Prefix of the keys (escaped). Default: all.", show_default=False)] = "",
-    start: Annotated[str | None, typer.Option(metavar="KEY", help="First key (escaped), instead of PREFIX.")] = None,
-    end: Annotated[str | None, typer.Option(metavar="KEY", help="End of the range (escaped, exclusive).")] = None,
+    prefix: Annotated[
+        str, typer.Argument(description="Prefix of the keys (escaped). Default: all.", show_default=False)
+    ] = "",
+    start: Annotated[
+        str | None, typer.Option(metavar="KEY", description="First key (escaped), instead of PREFIX.")
+    ] = None,
+    end: Annotated[
+        str | None, typer.Option(metavar="KEY", description="End of the range (escaped, exclusive).")
+    ] = None,
     limit: Annotated[
         int | None,
-        typer.Option(min=0, help="Maximum number of pairs. 0: all. Default: 100 on a terminal, otherwise all."),
+        typer.Option(ge=0, description="Maximum number of pairs. 0: all. Default: 100 on a terminal, otherwise all."),
     ] = None,
-    reverse: Annotated[bool, typer.Option("--reverse", help="Print in descending order.")] = False,
-    keys_only: Annotated[bool, typer.Option("--keys-only", help="Print only keys.")] = False,
+    reverse: Annotated[bool, typer.Option("--reverse", description="Print in descending order.")] = False,
+    keys_only: Annotated[bool, typer.Option("--keys-only", description="Print only keys.")] = False,
     flags: PairFlags = PairFlags(),
 ) -> None:
     """Print the pairs with a prefix or in a range [start, end), ordered by key."""

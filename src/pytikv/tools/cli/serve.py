@@ -9,12 +9,18 @@ import typer
 from pytikv.tools.cli.options import JsonOption, command
 
 ApiVersion = Literal["1", "1ttl", "2"]
-CertOption = Annotated[str | None, typer.Option(metavar="FILE", help="Certificate of the server (PEM). Enables TLS.")]
-KeyOption = Annotated[str | None, typer.Option(metavar="FILE", help="Private key of the certificate (PEM).")]
-CaOption = Annotated[str | None, typer.Option(metavar="FILE", help="CA file (PEM) to verify client certificates.")]
-InsecureOption = Annotated[bool, typer.Option("--insecure", help="Admit other machines without a client certificate.")]
+CertOption = Annotated[
+    str | None, typer.Option(metavar="FILE", description="Certificate of the server (PEM). Enables TLS.")
+]
+KeyOption = Annotated[str | None, typer.Option(metavar="FILE", description="Private key of the certificate (PEM).")]
+CaOption = Annotated[
+    str | None, typer.Option(metavar="FILE", description="CA file (PEM) to verify client certificates.")
+]
+InsecureOption = Annotated[
+    bool, typer.Option("--insecure", description="Admit other machines without a client certificate.")
+]
 StatusOption = Annotated[
-    str | None, typer.Option(metavar="HOST:PORT", help="Address of the status pages. Default: 127.0.0.1:20180.")
+    str | None, typer.Option(metavar="HOST:PORT", description="Address of the status pages. Default: 127.0.0.1:20180.")
 ]
 
 
@@ -24,33 +30,37 @@ StatusOption = Annotated[
     "pytikv serve --api-version 2 --cert server.pem --key server.key --ca ca.pem",
 )
 def serve(
-    path: Annotated[str | None, typer.Argument(help="Data directory. Default: in memory.")] = None,
+    path: Annotated[str | None, typer.Argument(description="Data directory. Default: in memory.")] = None,
     addr: Annotated[
-        str | None, typer.Option(metavar="HOST:PORT", help="Address of the store. Default: 127.0.0.1:20160.")
+        str | None, typer.Option(metavar="HOST:PORT", description="Address of the store. Default: 127.0.0.1:20160.")
     ] = None,
     pd_addr: Annotated[
-        str | None, typer.Option(metavar="HOST:PORT", help="Address of PD. Default: 127.0.0.1:2379.")
+        str | None, typer.Option(metavar="HOST:PORT", description="Address of PD. Default: 127.0.0.1:2379.")
     ] = None,
     status_addr: StatusOption = None,
     advertise_host: Annotated[
-        str | None, typer.Option(metavar="HOST", help="Host name for clients. Default: the host of the address.")
+        str | None, typer.Option(metavar="HOST", description="Host name for clients. Default: the host of the address.")
     ] = None,
     api_version: Annotated[
         ApiVersion | None,
         typer.Option(
-            help="1: plain, 1ttl: raw keys with TTL, 2: keyspaces. Default: that of the data in PATH, or 1; with "
-            "--keyspace 2."
+            description="1: plain, 1ttl: raw keys with TTL, 2: keyspaces. Default: that of the data in PATH, or 1; "
+            "with --keyspace 2."
         ),
     ] = None,
     keyspace: Annotated[
-        list[str] | None, typer.Option(metavar="NAME", help="Keyspace to create at start. Can be repeated.")
+        list[str] | None, typer.Option(metavar="NAME", description="Keyspace to create at start. Can be repeated.")
     ] = None,
-    sync: Annotated[bool, typer.Option("--sync/--no-sync", help="Sync each write to disk before responding.")] = True,
-    region_split_keys: Annotated[int, typer.Option(min=1, help="Split regions with more keys than this.")] = 2_560_000,
-    region_split_bytes: Annotated[int, typer.Option(min=1, help="Split regions with more bytes than this.")] = 256
+    sync: Annotated[
+        bool, typer.Option("--sync/--no-sync", description="Sync each write to disk before responding.")
+    ] = True,
+    region_split_keys: Annotated[
+        int, typer.Option(ge=1, description="Split regions with more keys than this.")
+    ] = 2_560_000,
+    region_split_bytes: Annotated[int, typer.Option(ge=1, description="Split regions with more bytes than this.")] = 256
     << 20,
     cdc_min_ts_interval: Annotated[
-        float, typer.Option(metavar="SECONDS", help="Time between resolved timestamps, for ordered watches.")
+        float, typer.Option(metavar="SECONDS", description="Time between resolved timestamps, for ordered watches.")
     ] = 1.0,
     cert: CertOption = None,
     key: KeyOption = None,
@@ -94,21 +104,23 @@ def serve(
     "pytikv pd-server --data-dir /var/lib/pd-dev", "pytikv pd-server --client-urls http://127.0.0.1:0 --config pd.toml"
 )
 def pd_server(
-    name: Annotated[str | None, typer.Option(metavar="NAME", help="Name of this PD. Default: pd.")] = None,
-    data_dir: Annotated[str | None, typer.Option(metavar="PATH", help="Data directory. Default: default.NAME.")] = None,
+    name: Annotated[str | None, typer.Option(metavar="NAME", description="Name of this PD. Default: pd.")] = None,
+    data_dir: Annotated[
+        str | None, typer.Option(metavar="PATH", description="Data directory. Default: default.NAME.")
+    ] = None,
     client_urls: Annotated[
         str | None,
-        typer.Option(metavar="URLS", help="Addresses to listen on. Default: http://127.0.0.1:2379."),
+        typer.Option(metavar="URLS", description="Addresses to listen on. Default: http://127.0.0.1:2379."),
     ] = None,
     advertise_client_urls: Annotated[
         str | None,
-        typer.Option(metavar="URLS", help="Addresses for clients. Default: the client URLs."),
+        typer.Option(metavar="URLS", description="Addresses for clients. Default: the client URLs."),
     ] = None,
     peer_urls: Annotated[
-        str | None, typer.Option(metavar="URLS", help="Only displayed, since this PD has no peers.")
+        str | None, typer.Option(metavar="URLS", description="Only displayed, since this PD has no peers.")
     ] = None,
     config: Annotated[
-        str | None, typer.Option("--config", metavar="FILE", help="TOML file with options of the real PD.")
+        str | None, typer.Option("--config", metavar="FILE", description="TOML file with options of the real PD.")
     ] = None,
     cacert: CaOption = None,
     cert: CertOption = None,
@@ -153,26 +165,32 @@ def pd_server(
 def tikv_server(
     pd_endpoints: Annotated[
         str | None,
-        typer.Option("--pd-endpoints", "--pd", metavar="HOST:PORT,...", help="Address of PD. Default: 127.0.0.1:2379."),
+        typer.Option(
+            "--pd-endpoints", "--pd", metavar="HOST:PORT,...", description="Address of PD. Default: 127.0.0.1:2379."
+        ),
     ] = None,
     addr: Annotated[
         str | None,
-        typer.Option("--addr", "-A", metavar="HOST:PORT", help="Address to listen on. Default: 127.0.0.1:20160."),
+        typer.Option(
+            "--addr", "-A", metavar="HOST:PORT", description="Address to listen on. Default: 127.0.0.1:20160."
+        ),
     ] = None,
     advertise_addr: Annotated[
-        str | None, typer.Option(metavar="HOST:PORT", help="Address for clients and other stores. Default: --addr.")
+        str | None,
+        typer.Option(metavar="HOST:PORT", description="Address for clients and other stores. Default: --addr."),
     ] = None,
     status_addr: StatusOption = None,
     advertise_status_addr: Annotated[
-        str | None, typer.Option(metavar="HOST:PORT", help="Status address for others. Default: --status-addr.")
+        str | None, typer.Option(metavar="HOST:PORT", description="Status address for others. Default: --status-addr.")
     ] = None,
     data_dir: Annotated[
-        str | None, typer.Option("--data-dir", "-s", metavar="PATH", help="Data directory. Default: in memory.")
+        str | None, typer.Option("--data-dir", "-s", metavar="PATH", description="Data directory. Default: in memory.")
     ] = None,
     config: Annotated[
-        str | None, typer.Option("--config", "-C", metavar="FILE", help="TOML file with options of the real TiKV.")
+        str | None,
+        typer.Option("--config", "-C", metavar="FILE", description="TOML file with options of the real TiKV."),
     ] = None,
-    labels: Annotated[str | None, typer.Option(metavar="KEY=VALUE,...", help="Location labels for PD.")] = None,
+    labels: Annotated[str | None, typer.Option(metavar="KEY=VALUE,...", description="Location labels for PD.")] = None,
     insecure: InsecureOption = False,
     as_json: JsonOption = False,
 ) -> None:

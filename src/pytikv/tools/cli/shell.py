@@ -44,11 +44,13 @@ _SCRIPT: Final = "<standard input>"
 )
 def shell(
     plain: Annotated[
-        bool, typer.Option("--plain", help="Use Python's own prompt, even if IPython is installed.")
+        bool, typer.Option("--plain", description="Use Python's own prompt, even if IPython is installed.")
     ] = False,
     tables: TablesOption = None,
     url: UrlOption = DEFAULT_URL,
-    as_json: Annotated[bool, typer.Option("--json", help="Print the value or the error of a script as JSON.")] = False,
+    as_json: Annotated[
+        bool, typer.Option("--json", description="Print the value or the error of a script as JSON.")
+    ] = False,
 ) -> None:
     """Start Python with the clients `db` and `kv`, and with each table under its name.
 

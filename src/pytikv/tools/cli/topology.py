@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Annotated, Any, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
@@ -16,7 +16,6 @@ from pytikv.types import Peer, Region, Store
 
 if TYPE_CHECKING:
     from pytikv.client.pd.client import PdClient
-T = TypeVar("T")
 
 _STATES = {0: "Up", 1: "Offline", 2: "Tombstone"}
 _PAGE = 1024
@@ -25,9 +24,9 @@ _PAGE = 1024
 @command("pytikv regions", r"pytikv regions --key 'user\x00' --json")
 def regions(
     key: Annotated[
-        str | None, typer.Option(metavar="KEY", help="Show only the region of this key (escaped, as PD has it).")
+        str | None, typer.Option(metavar="KEY", description="Show only the region of this key (escaped, as PD has it).")
     ] = None,
-    limit: Annotated[int, typer.Option(min=0, help="Maximum number of regions. 0: all.")] = 0,
+    limit: Annotated[int, typer.Option(ge=0, description="Maximum number of regions. 0: all.")] = 0,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:
@@ -111,7 +110,7 @@ def _find_regions(url: str, start: bytes, limit: int) -> list[Region]:
     return _ask(url, of_pd, [whole])
 
 
-def _ask(url: str, of_pd: Callable[[PdClient, float], Awaitable[T]], of_embedded: T) -> T:
+def _ask[T](url: str, of_pd: Callable[[PdClient, float], Awaitable[T]], of_embedded: T) -> T:
     """Call `of_pd` with a cluster's PD and a deadline, or return `of_embedded` for an embedded store."""
     from pytikv.client.handover import connect_for_admin
     from pytikv.client.keyspaces import with_cluster

@@ -38,8 +38,8 @@ EncodingsOption = Annotated[
     list[str] | None,
     typer.Option(
         metavar="NAME",
-        help="Format of keys and values (text, escaped, hex or base64), or character encoding of the file, such as "
-        "cp1252. Repeat it to give both. Default: UTF-8, with escaped for files written by export.",
+        description="Format of keys and values (text, escaped, hex or base64), or character encoding of the file, "
+        "such as cp1252. Repeat it to give both. Default: UTF-8, with escaped for files written by export.",
     ),
 ]
 
@@ -53,28 +53,36 @@ def import_(
     file: Annotated[
         str,
         typer.Argument(
-            help="File (.xlsx, .xlsb, .xls, .ods; .csv, .tsv, .json, .jsonl, also .gz or .zip). - reads standard input."
+            description="File (.xlsx, .xlsb, .xls, .ods; .csv, .tsv, .json, .jsonl, also .gz or .zip). "
+            "- reads standard input."
         ),
     ],
     key: Annotated[
-        str, typer.Option(metavar="SPEC", help="Column of the key, or a template: 'flight/{carrier}/{flight:04}'.")
+        str,
+        typer.Option(metavar="SPEC", description="Column of the key, or a template: 'flight/{carrier}/{flight:04}'."),
     ] = "key",
-    value: Annotated[str, typer.Option(metavar="SPEC", help="Column of the value, or a template.")] = "value",
-    value_json: Annotated[bool, typer.Option("--value-json", help="Store the whole row as a JSON object.")] = False,
+    value: Annotated[str, typer.Option(metavar="SPEC", description="Column of the value, or a template.")] = "value",
+    value_json: Annotated[
+        bool, typer.Option("--value-json", description="Store the whole row as a JSON object.")
+    ] = False,
     format_: Annotated[Literal["csv", "dump", "jsonl", "xlsx", "xls", "ods", "xlsb"] | None, FORMAT] = None,
-    null: Annotated[str | None, typer.Option(help="The text that means null in CSV. Default: \\N in a dump.")] = None,
+    null: Annotated[
+        str | None, typer.Option(description="The text that means null in CSV. Default: \\N in a dump.")
+    ] = None,
     reading: InputFlags = InputFlags(),
     encoding: EncodingsOption = None,
-    keep_last: Annotated[bool, typer.Option("--keep-last", help="Of the rows with one key, keep the last.")] = False,
-    on_bad: Annotated[OnBad, typer.Option(help="After a bad row: stop, or report and skip it.")] = "stop",
-    max_bad: Annotated[int, typer.Option(min=0, help="Maximum number of bad rows with --on-bad skip.")] = 1000,
+    keep_last: Annotated[
+        bool, typer.Option("--keep-last", description="Of the rows with one key, keep the last.")
+    ] = False,
+    on_bad: Annotated[OnBad, typer.Option(description="After a bad row: stop, or report and skip it.")] = "stop",
+    max_bad: Annotated[int, typer.Option(ge=0, description="Maximum number of bad rows with --on-bad skip.")] = 1000,
     skip: Annotated[
-        int, typer.Option(metavar="ROWS", min=0, help="Number of rows to skip, to resume an interrupted import.")
+        int, typer.Option(metavar="ROWS", ge=0, description="Number of rows to skip, to resume an interrupted import.")
     ] = 0,
-    jobs: Annotated[int, typer.Option(min=1, max=64, help="Number of batches at once.")] = 4,
-    batch_rows: Annotated[int, typer.Option(min=1, max=100_000, help="Rows in a batch.")] = 1000,
+    jobs: Annotated[int, typer.Option(ge=1, le=64, description="Number of batches at once.")] = 4,
+    batch_rows: Annotated[int, typer.Option(ge=1, le=100_000, description="Rows in a batch.")] = 1000,
     no_expiry: Annotated[
-        bool, typer.Option("--no-expiry", help="Ignore the column key_expires, so that no key expires.")
+        bool, typer.Option("--no-expiry", description="Ignore the column key_expires, so that no key expires.")
     ] = False,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
@@ -258,18 +266,23 @@ def _describe(report: LoadReport, *, resumable: bool) -> None:
 
 @command("pytikv export airports.jsonl --prefix airport/", "pytikv export all.csv.gz")
 def export(
-    file: Annotated[str, typer.Argument(help="File (.csv, .jsonl, also .gz or .zip). - writes standard output.")],
-    prefix: Annotated[str, typer.Option(metavar="PREFIX", help="Prefix of the keys (escaped).")] = "",
-    start: Annotated[str, typer.Option(metavar="KEY", help="First key (escaped).", show_default=False)] = "",
+    file: Annotated[
+        str, typer.Argument(description="File (.csv, .jsonl, also .gz or .zip). - writes standard output.")
+    ],
+    prefix: Annotated[str, typer.Option(metavar="PREFIX", description="Prefix of the keys (escaped).")] = "",
+    start: Annotated[str, typer.Option(metavar="KEY", description="First key (escaped).", show_default=False)] = "",
     end: Annotated[
-        str, typer.Option(metavar="KEY", help="End of the range (escaped, exclusive).", show_default=False)
+        str, typer.Option(metavar="KEY", description="End of the range (escaped, exclusive).", show_default=False)
     ] = "",
-    limit: Annotated[int, typer.Option(min=0, help="Maximum number of pairs. 0: all.")] = 0,
+    limit: Annotated[int, typer.Option(ge=0, description="Maximum number of pairs. 0: all.")] = 0,
     format_: Annotated[Literal["csv", "jsonl"] | None, FORMAT] = None,
     encoding: EncodingOption = "escaped",
     writing: CsvFlags = CsvFlags(),
     no_expiry: Annotated[
-        bool, typer.Option("--no-expiry", help="Leave out the expiry times, which take a request or two for each key.")
+        bool,
+        typer.Option(
+            "--no-expiry", description="Leave out the expiry times, which take a request or two for each key."
+        ),
     ] = False,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,

@@ -52,8 +52,8 @@ OperationsArgument = Annotated[
     list[str],
     typer.Argument(
         metavar="OPERATION",
-        help="get KEY, scan PREFIX, put KEY VALUE, insert KEY VALUE, delete KEY, lock KEY. - reads standard input. "
-        "Alone: delete-prefix PREFIX, delete-range START END.",
+        description="get KEY, scan PREFIX, put KEY VALUE, insert KEY VALUE, delete KEY, lock KEY. "
+        "- reads standard input. Alone: delete-prefix PREFIX, delete-range START END.",
     ),
 ]
 
@@ -66,18 +66,20 @@ OperationsArgument = Annotated[
 )
 def txn(
     operations: OperationsArgument,
-    pessimistic: Annotated[bool, typer.Option("--pessimistic", help="Lock keys when they are written.")] = False,
+    pessimistic: Annotated[bool, typer.Option("--pessimistic", description="Lock keys when they are written.")] = False,
     isolation: Annotated[
         Literal["SI", "serializable"] | None,
-        typer.Option(help="With SI, commit even if a key that was only read has changed. Default: as in the URL."),
+        typer.Option(
+            description="With SI, commit even if a key that was only read has changed. Default: as in the URL."
+        ),
     ] = None,
     attempts: Annotated[
         int | None,
-        typer.Option(min=1, help="Maximum number of attempts. Default: until the timeout."),
+        typer.Option(ge=1, description="Maximum number of attempts. Default: until the timeout."),
     ] = None,
     at: Annotated[
         int | None,
-        typer.Option(metavar="TIMESTAMP", help="Read at this timestamp, without a transaction."),
+        typer.Option(metavar="TIMESTAMP", description="Read at this timestamp, without a transaction."),
     ] = None,
     all_: AllOption = False,
     yes: YesOption = False,

@@ -37,30 +37,37 @@ def watch(
     prefix: Annotated[
         str,
         typer.Argument(
-            help="The beginning of the keys, or the prefix of a table. Default: all keys.", show_default=False
+            description="The beginning of the keys, or the prefix of a table. Default: all keys.", show_default=False
         ),
     ] = "",
     start_ts: Annotated[
         int | None,
-        typer.Option("--from", metavar="TIMESTAMP", help="Begin after this timestamp. Default: now."),
+        typer.Option("--from", metavar="TIMESTAMP", description="Begin after this timestamp. Default: now."),
     ] = None,
-    table: Annotated[str | None, typer.Option(metavar="NAME", help="Print the rows of this table instead.")] = None,
+    table: Annotated[
+        str | None, typer.Option(metavar="NAME", description="Print the rows of this table instead.")
+    ] = None,
     tables: TablesOption = None,
     unordered: Annotated[
-        bool, typer.Option("--unordered", help="Print each change at once. Only the changes of one key stay in order.")
+        bool,
+        typer.Option(
+            "--unordered", description="Print each change at once. Only the changes of one key stay in order."
+        ),
     ] = False,
-    limit: Annotated[int | None, typer.Option(min=1, help="Exit after this many changes.")] = None,
+    limit: Annotated[int | None, typer.Option(ge=1, description="Exit after this many changes.")] = None,
     buffer_bytes: Annotated[
         int,
         typer.Option(
-            min=4096, help="Memory for buffered changes. In an ordered watch, a transaction may be 8 times as large."
+            ge=4096,
+            description="Memory for buffered changes. In an ordered watch, a transaction may be 8 times as large.",
         ),
     ] = 64 << 20,
     api_v1: Annotated[
-        bool, typer.Option("--api-v1", help="Allow API v1, where a raw put into a watched region can crash TiKV.")
+        bool,
+        typer.Option("--api-v1", description="Allow API v1, where a raw put into a watched region can crash TiKV."),
     ] = False,
     any_version: Annotated[
-        bool, typer.Option("--any-version", help="Allow the versions of TiKV that a watch can crash.")
+        bool, typer.Option("--any-version", description="Allow the versions of TiKV that a watch can crash.")
     ] = False,
     flags: PairFlags = PairFlags(),
 ) -> None:

@@ -23,10 +23,10 @@ class WorkerFlags:
     """Where the parts of a job run."""
 
     processes: Annotated[
-        int | None, typer.Option(metavar="N", min=1, max=1024, help="Run the job in this many processes.")
+        int | None, typer.Option(metavar="N", ge=1, le=1024, description="Run the job in this many processes.")
     ] = None
     dask: Annotated[
-        str | None, typer.Option(metavar="ADDRESS", help="Run the job on the workers of this Dask scheduler.")
+        str | None, typer.Option(metavar="ADDRESS", description="Run the job on the workers of this Dask scheduler.")
     ] = None
 
     @contextlib.contextmanager

@@ -32,25 +32,28 @@ _option: Final = functools.partial(typer.Option, rich_help_panel="Following")
 class FollowFlags:
     """The options of a follower, as they were given."""
 
-    follow: Annotated[bool, _option("--follow", help="Then keep passing on new commits, until Ctrl-C or SIGTERM.")] = (
-        False
-    )
+    follow: Annotated[
+        bool, _option("--follow", description="Then keep passing on new commits, until Ctrl-C or SIGTERM.")
+    ] = False
     hold_gc: Annotated[
         str | None,
         _option(
             metavar="TIME",
-            help="Hold garbage collection back for this long after the follower's last progress. Default: 24h.",
+            description="Hold garbage collection back for this long after the follower's last progress. Default: 24h.",
         ),
     ] = None
-    buffer_bytes: Annotated[int | None, _option(min=4096, help="Memory for buffered changes. Default: 32 MiB.")] = None
+    buffer_bytes: Annotated[
+        int | None, _option(ge=4096, description="Memory for buffered changes. Default: 32 MiB.")
+    ] = None
     api_v1: Annotated[
-        bool, _option("--api-v1", help="Allow API v1, where a raw put into a watched region can crash TiKV.")
+        bool, _option("--api-v1", description="Allow API v1, where a raw put into a watched region can crash TiKV.")
     ] = False
     any_version: Annotated[
-        bool, _option("--any-version", help="Allow the versions of TiKV that a watch can crash.")
+        bool, _option("--any-version", description="Allow the versions of TiKV that a watch can crash.")
     ] = False
     metrics: Annotated[
-        str | None, _option(metavar="[HOST:]PORT", help="Serve metrics for Prometheus. The host defaults to 127.0.0.1.")
+        str | None,
+        _option(metavar="[HOST:]PORT", description="Serve metrics for Prometheus. The host defaults to 127.0.0.1."),
     ] = None
 
 
@@ -62,7 +65,7 @@ class LogFlags(FollowFlags):
         bool | None,
         _option(
             "--hand-over/--no-hand-over",
-            help=(
+            description=(
                 "On stopping, close this log permanently if a newer log is being written in a sibling folder. "
                 "Default: hand over."
             ),

@@ -23,17 +23,21 @@ if TYPE_CHECKING:
     "pytikv backups s3://backups/shop/nightly --max-age 26h", "pytikv backups /mnt/backups --prune --keep 7 --dry-run"
 )
 def backups(
-    root: Annotated[str, typer.Argument(help="Folder that holds the backups: a path or a URL.")],
+    root: Annotated[str, typer.Argument(description="Folder that holds the backups: a path or a URL.")],
     max_age: Annotated[
         str | None,
-        typer.Option(metavar="AGE", help="Fail unless a complete backup or its log is newer than this, such as 26h."),
+        typer.Option(
+            metavar="AGE", description="Fail unless a complete backup or its log is newer than this, such as 26h."
+        ),
     ] = None,
     allow_empty: Annotated[
-        bool, typer.Option("--allow-empty", help="For --max-age, also count backups without any data.")
+        bool, typer.Option("--allow-empty", description="For --max-age, also count backups without any data.")
     ] = False,
-    prune: Annotated[bool, typer.Option("--prune", help="Delete old backups. Needs --keep.")] = False,
-    keep: Annotated[int | None, typer.Option(min=1, help="Number of complete backups to keep for each source.")] = None,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what --prune would delete.")] = False,
+    prune: Annotated[bool, typer.Option("--prune", description="Delete old backups. Needs --keep.")] = False,
+    keep: Annotated[
+        int | None, typer.Option(ge=1, description="Number of complete backups to keep for each source.")
+    ] = None,
+    dry_run: Annotated[bool, typer.Option("--dry-run", description="Only show what --prune would delete.")] = False,
     yes: YesOption = False,
     as_json: JsonOption = False,
 ) -> None:

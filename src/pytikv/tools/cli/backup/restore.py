@@ -28,11 +28,12 @@ if TYPE_CHECKING:
     from pytikv.backup import PartsLost
 
 ReplaceOption = Annotated[
-    bool, typer.Option("--replace", help="First delete the existing data in the target range. Asks for confirmation.")
+    bool,
+    typer.Option("--replace", description="First delete the existing data in the target range. Asks for confirmation."),
 ]
 
 GiveUpOption = Annotated[
-    bool, typer.Option("--give-up", help="End an unfinished restore or copy, and keep what it has written.")
+    bool, typer.Option("--give-up", description="End an unfinished restore or copy, and keep what it has written.")
 ]
 
 
@@ -44,22 +45,25 @@ GiveUpOption = Annotated[
 )
 def restore(
     source: Annotated[
-        str | None, typer.Argument(help="Folder of the backup: a path or a URL. --give-up needs none.")
+        str | None, typer.Argument(description="Folder of the backup: a path or a URL. --give-up needs none.")
     ] = None,
     tables: Annotated[
         list[str] | None,
-        typer.Option("--table", metavar="NAME", help="Only this table, with its indexes. May be repeated."),
+        typer.Option("--table", metavar="NAME", description="Only this table, with its indexes. May be repeated."),
     ] = None,
     new_name: Annotated[
-        str | None, typer.Option("--as", metavar="NAME", help="Restore the table under this name.")
+        str | None, typer.Option("--as", metavar="NAME", description="Restore the table under this name.")
     ] = None,
     replace: ReplaceOption = False,
     yes: YesOption = False,
     skip_damaged: Annotated[
-        bool, typer.Option("--skip-damaged", help="Restore the intact files, list what is lost, and exit with code 1.")
+        bool,
+        typer.Option(
+            "--skip-damaged", description="Restore the intact files, list what is lost, and exit with code 1."
+        ),
     ] = False,
     allow_partial: Annotated[
-        bool, typer.Option("--allow-partial", help="Restore a range although it has only a part of a table.")
+        bool, typer.Option("--allow-partial", description="Restore a range although it has only a part of a table.")
     ] = False,
     identity: IdentityOption = None,
     scope: ScopeFlags = ScopeFlags(),
@@ -177,12 +181,12 @@ def _show_losses(error: PartsLost, *, as_json: bool) -> None:
     "pytikv copy tikv://old-pd:2379/shop tikv://new-pd:2379/shop --follow",
 )
 def copy(
-    from_url: Annotated[str, typer.Argument(help="The store to read.")],
-    to_url: Annotated[str, typer.Argument(help="The store to write. Its range must be empty.")],
+    from_url: Annotated[str, typer.Argument(description="The store to read.")],
+    to_url: Annotated[str, typer.Argument(description="The store to write. Its range must be empty.")],
     replace: ReplaceOption = False,
     yes: YesOption = False,
     allow_old: Annotated[
-        bool, typer.Option("--allow-old", help="Continue a copy that began more than an hour ago.")
+        bool, typer.Option("--allow-old", description="Continue a copy that began more than an hour ago.")
     ] = False,
     scope: ScopeFlags = ScopeFlags(),
     start_over: StartOverOption = False,

@@ -30,19 +30,21 @@ _LOG_EVERY_S: Final = 10.0
 _LISTED_TIME: Final = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2} [0-9]{2}:[0-9]{2}:[0-9]{2}")
 _DONE: Final = {"backup": "saved", "verify": "verified", "restore": "restored", "copy": "copied"}
 
-SourceArgument = Annotated[str, typer.Argument(help="Folder of the backup: a path or a URL.")]
-PrefixOption = Annotated[str | None, typer.Option(metavar="PREFIX", help="Only the keys with this prefix (escaped).")]
+SourceArgument = Annotated[str, typer.Argument(description="Folder of the backup: a path or a URL.")]
+PrefixOption = Annotated[
+    str | None, typer.Option(metavar="PREFIX", description="Only the keys with this prefix (escaped).")
+]
 IdentityOption = Annotated[
-    str | None, typer.Option(metavar="FILE", help="File with the age identity that decrypts the backup.")
+    str | None, typer.Option(metavar="FILE", description="File with the age identity that decrypts the backup.")
 ]
 ToOption = Annotated[
     str | None,
     typer.Option(
-        metavar="TIME", help="A time with a zone, a timestamp, 5m, latest (the default), or backup for no log."
+        metavar="TIME", description="A time with a zone, a timestamp, 5m, latest (the default), or backup for no log."
     ),
 ]
 StartOverOption = Annotated[
-    bool, typer.Option("--start-over", help="Delete what an interrupted run wrote, instead of continuing it.")
+    bool, typer.Option("--start-over", description="Delete what an interrupted run wrote, instead of continuing it.")
 ]
 
 
@@ -51,16 +53,20 @@ class SaveScopeFlags:
     """The options that say which keys `backup` works on, and how fast."""
 
     prefix: PrefixOption = None
-    start: Annotated[str | None, typer.Option(metavar="KEY", help="First key (escaped), instead of --prefix.")] = None
-    end: Annotated[str | None, typer.Option(metavar="KEY", help="End of the range (escaped, exclusive).")] = None
+    start: Annotated[
+        str | None, typer.Option(metavar="KEY", description="First key (escaped), instead of --prefix.")
+    ] = None
+    end: Annotated[str | None, typer.Option(metavar="KEY", description="End of the range (escaped, exclusive).")] = None
     kind: Annotated[
         Literal["txn", "raw", "auto"] | None,
-        typer.Option(help="Only transactional or only raw data. Needed with API v1; auto detects the kind."),
+        typer.Option(description="Only transactional or only raw data. Needed with API v1; auto detects the kind."),
     ] = None
     rate: Annotated[
-        str | None, typer.Option(metavar="BYTES", help="Limit for keys and values per second, such as 20MB.")
+        str | None, typer.Option(metavar="BYTES", description="Limit for keys and values per second, such as 20MB.")
     ] = None
-    jobs: Annotated[int, typer.Option(min=1, max=64, help="Number of regions or data files to process at once.")] = 4
+    jobs: Annotated[
+        int, typer.Option(ge=1, le=64, description="Number of regions or data files to process at once.")
+    ] = 4
 
     def keys_text(self) -> str:
         return keys_text(self.prefix, self.start, self.end)
@@ -78,7 +84,7 @@ class ScopeFlags(SaveScopeFlags):
 
     kind: Annotated[
         Literal["txn", "raw"] | None,
-        typer.Option(help="Only transactional or only raw data. Needed to read a store with API v1."),
+        typer.Option(description="Only transactional or only raw data. Needed to read a store with API v1."),
     ] = None
 
 

@@ -31,18 +31,21 @@ from pytikv.tools.cli.workers import WorkerFlags
     "pytikv backup s3://backups/shop/logs/week-52 --follow",
 )
 def backup(
-    destination: Annotated[str, typer.Argument(help="New or empty folder: a path, or a URL such as s3://BUCKET/NAME.")],
+    destination: Annotated[
+        str, typer.Argument(description="New or empty folder: a path, or a URL such as s3://BUCKET/NAME.")
+    ],
     scope: SaveScopeFlags = SaveScopeFlags(),
     start_over: StartOverOption = False,
     at: Annotated[
         str | None,
         typer.Option(
-            metavar="TIME", help="Save a past moment: a time with a zone, a timestamp, or 5m for five minutes ago."
+            metavar="TIME",
+            description="Save a past moment: a time with a zone, a timestamp, or 5m for five minutes ago.",
         ),
     ] = None,
     encrypt_to: Annotated[
         list[str] | None,
-        typer.Option(metavar="RECIPIENT", help="Encrypt to this public key of age or SSH. May be repeated."),
+        typer.Option(metavar="RECIPIENT", description="Encrypt to this public key of age or SSH. May be repeated."),
     ] = None,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
@@ -68,12 +71,15 @@ def backup(
     "pytikv verify tikv://old-pd:2379/shop --against tikv://new-pd:2379/shop",
 )
 def verify(
-    source: Annotated[str, typer.Argument(help="Folder of the backup, or the URL of a copy's source.")],
-    against: Annotated[str | None, typer.Option(metavar="URL", help="Compare the contents with this store.")] = None,
+    source: Annotated[str, typer.Argument(description="Folder of the backup, or the URL of a copy's source.")],
+    against: Annotated[
+        str | None, typer.Option(metavar="URL", description="Compare the contents with this store.")
+    ] = None,
     same_ts: Annotated[
         bool,
         typer.Option(
-            "--same-ts", help="Compare with the database that was backed up, as of the backup's timestamp, or of --to."
+            "--same-ts",
+            description="Compare with the database that was backed up, as of the backup's timestamp, or of --to.",
         ),
     ] = False,
     identity: IdentityOption = None,

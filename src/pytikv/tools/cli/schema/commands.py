@@ -37,16 +37,17 @@ class AnswerFlags:
     """What the command would otherwise ask."""
 
     rename: Annotated[
-        list[str] | None, typer.Option(metavar="TABLE.FIELD=NEW", help="A field that has a new name. Repeatable.")
+        list[str] | None,
+        typer.Option(metavar="TABLE.FIELD=NEW", description="A field that has a new name. Repeatable."),
     ] = None
     drop: Annotated[
-        list[str] | None, typer.Option(metavar="TABLE.FIELD", help="A field or a table to delete. Repeatable.")
+        list[str] | None, typer.Option(metavar="TABLE.FIELD", description="A field or a table to delete. Repeatable.")
     ] = None
     value: Annotated[
         list[str] | None,
         typer.Option(
             metavar="TABLE.FIELD=VALUE",
-            help="The stored default for rows that lack a new or dropped field. Repeatable.",
+            description="The stored default for rows that lack a new or dropped field. Repeatable.",
         ),
     ] = None
 
@@ -58,18 +59,20 @@ class AnswerFlags:
     "pytikv schema make --check",
 )
 def make(
-    name: Annotated[str | None, typer.Argument(metavar="NAME", help="The name after the migration's number.")] = None,
+    name: Annotated[
+        str | None, typer.Argument(metavar="NAME", description="The name after the migration's number.")
+    ] = None,
     tables: ModulesOption = None,
     folder: FolderOption = None,
     check: Annotated[
-        bool, typer.Option("--check", help="Write nothing, and exit with 1 if a migration is missing.")
+        bool, typer.Option("--check", description="Write nothing, and exit with 1 if a migration is missing.")
     ] = False,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="List the steps, and write nothing.")] = False,
-    empty: Annotated[bool, typer.Option("--empty", help="Write a migration without steps.")] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", description="List the steps, and write nothing.")] = False,
+    empty: Annotated[bool, typer.Option("--empty", description="Write a migration without steps.")] = False,
     from_store: Annotated[
         bool,
         typer.Option(
-            "--from-store", help="Write the first migration from the schemas that are stored in the database."
+            "--from-store", description="Write the first migration from the schemas that are stored in the database."
         ),
     ] = False,
     answers: AnswerFlags = AnswerFlags(),
@@ -176,7 +179,7 @@ def _report(draft: Draft, path: Path | None, *, as_json: bool) -> None:
 
 @command("pytikv schema squash 0040_orders --folder shop/migrations")
 def squash(
-    file: Annotated[str, typer.Argument(metavar="MIGRATION", help="The last migration to replace.")],
+    file: Annotated[str, typer.Argument(metavar="MIGRATION", description="The last migration to replace.")],
     folder: FolderOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -211,10 +214,12 @@ class RunFlags:
     """The options of `apply` and `finish`."""
 
     folder: FolderOption = None
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="List the pending steps, and write nothing.")] = False
+    dry_run: Annotated[bool, typer.Option("--dry-run", description="List the pending steps, and write nothing.")] = (
+        False
+    )
     skip: Annotated[
         list[str] | None,
-        typer.Option(metavar="MIGRATION.FUNCTION", help="A data migration to skip permanently. Repeatable."),
+        typer.Option(metavar="MIGRATION.FUNCTION", description="A data migration to skip permanently. Repeatable."),
     ] = None
     yes: YesOption = False
     url: UrlOption = DEFAULT_URL
@@ -227,10 +232,12 @@ class RunFlags:
     "pytikv schema apply --stopped --yes",
 )
 def apply(
-    to: Annotated[str | None, typer.Option(metavar="MIGRATION", help="Stop after this migration.")] = None,
+    to: Annotated[str | None, typer.Option(metavar="MIGRATION", description="Stop after this migration.")] = None,
     stopped: Annotated[
         bool,
-        typer.Option("--stopped", help="State that no old release is running, so that the steps of finish run too."),
+        typer.Option(
+            "--stopped", description="State that no old release is running, so that the steps of finish run too."
+        ),
     ] = False,
     flags: RunFlags = RunFlags(),
     pace: PaceFlags = PaceFlags(),
@@ -326,7 +333,9 @@ class _Report:
 @command("pytikv schema status --folder shop/migrations")
 def status(
     folder: FolderOption = None,
-    check: Annotated[bool, typer.Option("--check", help="Exit with 1 if apply or finish has pending steps.")] = False,
+    check: Annotated[
+        bool, typer.Option("--check", description="Exit with 1 if apply or finish has pending steps.")
+    ] = False,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from pytikv.model.formats.conversion.record_converter import RecordConverter
 
 
-KeyArgument = Annotated[list[str], typer.Argument(metavar="KEY", help="One value for each field of the key.")]
+KeyArgument = Annotated[list[str], typer.Argument(metavar="KEY", description="One value for each field of the key.")]
 
 
 def texts_of(table: Table[Any]) -> RecordConverter[Any]:

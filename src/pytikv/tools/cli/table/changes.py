@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 @command("""pytikv table put user '{"id": 7, "email": "ann@example.com"}'""")
 def put(
     name: NameArgument,
-    row: Annotated[str, typer.Argument(metavar="JSON", help="The whole row, as `table get --json` prints it.")],
+    row: Annotated[str, typer.Argument(metavar="JSON", description="The whole row, as `table get --json` prints it.")],
     flags: TableFlags = TableFlags(),
 ) -> None:
     """Write a row and its index entries. This replaces the row with the same key, even if that row cannot be read."""
@@ -88,7 +88,9 @@ def update(
     changes: Annotated[
         list[str],
         typer.Option(
-            "--set", metavar="FIELD=VALUE", help="A new value, as in a CSV file. Empty means None. Can be repeated."
+            "--set",
+            metavar="FIELD=VALUE",
+            description="A new value, as in a CSV file. Empty means None. Can be repeated.",
         ),
     ],
     flags: TableFlags = TableFlags(),
@@ -217,7 +219,7 @@ def drop(
     yes: YesOption = False,
     flags: TableFlags = TableFlags(),
     prefix: Annotated[
-        str | None, typer.Option(metavar="BYTES", help="Without --tables: the prefix of the table's keys.")
+        str | None, typer.Option(metavar="BYTES", description="Without --tables: the prefix of the table's keys.")
     ] = None,
 ) -> None:
     """Delete a table with its rows, indexes and schema, so that another table can have its name.

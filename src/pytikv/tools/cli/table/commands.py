@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 FieldsOption = Annotated[
-    list[str] | None, typer.Option("--field", metavar="NAME", help="Print only this field. Can be repeated.")
+    list[str] | None, typer.Option("--field", metavar="NAME", description="Print only this field. Can be repeated.")
 ]
 
 
@@ -73,23 +73,26 @@ def query(
         list[str] | None,
         typer.Argument(
             metavar="CONDITION",
-            help="field=value, field!=value, field>=value (also <, <=, >), field=low..high (high excluded; either can "
-            "be omitted; not for strings), field==text (exactly this string), field^=prefix, field~=part or element.",
+            description="field=value, field!=value, field>=value (also <, <=, >), field=low..high (high excluded; "
+            "either can be omitted; not for strings), field==text (exactly this string), field^=prefix, "
+            "field~=part or element.",
         ),
     ] = None,
     limit: Annotated[
         int | None,
-        typer.Option(min=0, help="Maximum number of rows. 0: all. Default: 100 on a terminal, otherwise all."),
+        typer.Option(ge=0, description="Maximum number of rows. 0: all. Default: 100 on a terminal, otherwise all."),
     ] = None,
     order_by: Annotated[
-        list[str] | None, typer.Option(metavar="FIELD", help="Order by FIELD or FIELD:desc. Can be repeated.")
+        list[str] | None, typer.Option(metavar="FIELD", description="Order by FIELD or FIELD:desc. Can be repeated.")
     ] = None,
-    reverse: Annotated[bool, typer.Option("--reverse", help="Print in descending order.")] = False,
-    index: Annotated[str | None, typer.Option(metavar="NAME", help="Name of the index to use.")] = None,
-    scan: Annotated[bool, typer.Option("--scan", help="Read the whole table if no index fits.")] = False,
-    count: Annotated[bool, typer.Option("--count", help="Print only the number of rows.")] = False,
-    explain: Annotated[bool, typer.Option("--explain", help="Describe how the query would run.")] = False,
-    analyze: Annotated[bool, typer.Option("--analyze", help="Run it, and count the rows read and returned.")] = False,
+    reverse: Annotated[bool, typer.Option("--reverse", description="Print in descending order.")] = False,
+    index: Annotated[str | None, typer.Option(metavar="NAME", description="Name of the index to use.")] = None,
+    scan: Annotated[bool, typer.Option("--scan", description="Read the whole table if no index fits.")] = False,
+    count: Annotated[bool, typer.Option("--count", description="Print only the number of rows.")] = False,
+    explain: Annotated[bool, typer.Option("--explain", description="Describe how the query would run.")] = False,
+    analyze: Annotated[
+        bool, typer.Option("--analyze", description="Run it, and count the rows read and returned.")
+    ] = False,
     field: FieldsOption = None,
     flags: ReadFlags = ReadFlags(),
 ) -> None:

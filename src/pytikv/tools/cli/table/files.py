@@ -28,13 +28,13 @@ if TYPE_CHECKING:
 _NOT_RESUMABLE = "with --resume FILE, a load can be resumed, unless the table gives the rows their ids"
 _SILENT = logging.NullHandler()
 _SplitOption = Annotated[
-    int, typer.Option(metavar="REGIONS", min=0, max=1024, help="Number of regions to create before loading.")
+    int, typer.Option(metavar="REGIONS", ge=0, le=1024, description="Number of regions to create before loading.")
 ]
-_RateOption = Annotated[float | None, typer.Option(metavar="ROWS", min=1, help="Limit for rows per second.")]
+_RateOption = Annotated[float | None, typer.Option(metavar="ROWS", ge=1, description="Limit for rows per second.")]
 _SourceArgument = Annotated[
     str,
     typer.Argument(
-        help="File (.parquet, .xlsx, .xlsb, .xls, .ods; .csv, .jsonl, also .gz or .zip) or folder of Parquet or "
+        description="File (.parquet, .xlsx, .xlsb, .xls, .ods; .csv, .jsonl, also .gz or .zip) or folder of Parquet or "
         "text files. - reads standard input."
     ),
 ]
@@ -45,23 +45,24 @@ class CellFlags:
     """How the texts of a file become values. The fields are arguments of `pytikv.model.bulk.load`."""
 
     null: Annotated[
-        str | None, typer.Option(help="The only text that means None. Default: an empty cell, NULL or \\N.")
+        str | None, typer.Option(description="The only text that means None. Default: an empty cell, NULL or \\N.")
     ] = None
     encoding: Annotated[
         str | None,
-        typer.Option(metavar="NAME", help="Character encoding of the file, such as cp1252. Default: UTF-8."),
+        typer.Option(metavar="NAME", description="Character encoding of the file, such as cp1252. Default: UTF-8."),
     ] = None
     decimal: Annotated[
         str | None,
-        typer.Option(metavar="point|comma", help="Decimal mark, point or comma. Default: detected per column."),
+        typer.Option(metavar="point|comma", description="Decimal mark, point or comma. Default: detected per column."),
     ] = None
     date_format: Annotated[
-        str | None, typer.Option(metavar="FORMAT", help="DD/MM/YYYY or MM/DD/YYYY. Default: detected per column.")
+        str | None,
+        typer.Option(metavar="FORMAT", description="DD/MM/YYYY or MM/DD/YYYY. Default: detected per column."),
     ] = None
     time_zone: Annotated[
         str | None,
         typer.Option(
-            metavar="ZONE", help="Time zone of times without an offset: Europe/Berlin or +01:00. Default: none."
+            metavar="ZONE", description="Time zone of times without an offset: Europe/Berlin or +01:00. Default: none."
         ),
     ] = None
 
@@ -71,25 +72,31 @@ class LossFlags:
     """What a load may lose."""
 
     drop_column: Annotated[
-        list[str] | None, typer.Option(metavar="NAME", help="A column that matches no field, and may be left out.")
+        list[str] | None,
+        typer.Option(metavar="NAME", description="A column that matches no field, and may be left out."),
     ] = None
     drop_unknown_columns: Annotated[
-        bool, typer.Option("--drop-unknown-columns", help="Leave out all columns that match no field.")
+        bool, typer.Option("--drop-unknown-columns", description="Leave out all columns that match no field.")
     ] = False
     reset_field: Annotated[
         list[str] | None,
-        typer.Option(metavar="NAME", help="A field without a column, which may get its default in stored rows."),
+        typer.Option(metavar="NAME", description="A field without a column, which may get its default in stored rows."),
     ] = None
     reset_missing_fields: Annotated[
         bool,
-        typer.Option("--reset-missing-fields", help="Give all fields without a column their defaults in stored rows."),
+        typer.Option(
+            "--reset-missing-fields", description="Give all fields without a column their defaults in stored rows."
+        ),
     ] = False
-    keep_last: Annotated[bool, typer.Option("--keep-last", help="Of the rows with one key, keep the last.")] = False
+    keep_last: Annotated[bool, typer.Option("--keep-last", description="Of the rows with one key, keep the last.")] = (
+        False
+    )
     defer_field: Annotated[
         list[str] | None,
         typer.Option(
             metavar="NAME",
-            help="A reference field to leave None for now. Load the file again after its parent rows to fill it.",
+            description="A reference field to leave None for now. "
+            "Load the file again after its parent rows to fill it.",
         ),
     ] = None
 
@@ -115,9 +122,9 @@ def load(
     format_: Annotated[Literal["csv", "dump", "jsonl", "parquet", "xlsx", "xls", "ods", "xlsb"] | None, FORMAT] = None,
     reading: InputFlags = InputFlags(),
     cells: CellFlags = CellFlags(),
-    max_errors: Annotated[int, typer.Option(min=0, help="Number of bad rows to report and skip.")] = 0,
+    max_errors: Annotated[int, typer.Option(ge=0, description="Number of bad rows to report and skip.")] = 0,
     split: _SplitOption = 0,
-    jobs: Annotated[int, typer.Option(min=1, max=1024, help="Number of transactions at once.")] = 8,
+    jobs: Annotated[int, typer.Option(ge=1, le=1024, description="Number of transactions at once.")] = 8,
     rate: _RateOption = None,
     losses: LossFlags = LossFlags(),
     workers: WorkerFlags = WorkerFlags(),
@@ -235,22 +242,24 @@ def export(
     file: Annotated[
         str,
         typer.Argument(
-            help="File (.parquet; .csv, .jsonl, also .gz or .zip), directory for several files (DIR/), or -."
+            description="File (.parquet; .csv, .jsonl, also .gz or .zip), directory for several files (DIR/), or -."
         ),
     ],
     format_: Annotated[Literal["csv", "jsonl", "parquet"] | None, FORMAT] = None,
     writing: CsvFlags = CsvFlags(),
-    null: Annotated[str, typer.Option(help="Text for None.")] = "",
+    null: Annotated[str, typer.Option(description="Text for None.")] = "",
     types: Annotated[
         list[str] | None,
         typer.Option(
             "--type",
             metavar="FIELD=TYPE",
-            help="Parquet type, as in 'price=decimal(12,2)' or 'datetime=timestamp[us]'.",
+            description="Parquet type, as in 'price=decimal(12,2)' or 'datetime=timestamp[us]'.",
         ),
     ] = None,
-    at: Annotated[int | None, typer.Option(metavar="TIMESTAMP", help="Timestamp of the data. Default: now.")] = None,
-    jobs: Annotated[int, typer.Option(min=1, max=64, help="Number of key ranges to read at once.")] = 4,
+    at: Annotated[
+        int | None, typer.Option(metavar="TIMESTAMP", description="Timestamp of the data. Default: now.")
+    ] = None,
+    jobs: Annotated[int, typer.Option(ge=1, le=64, description="Number of key ranges to read at once.")] = 4,
     rate: _RateOption = None,
     workers: WorkerFlags = WorkerFlags(),
     flags: ReadFlags = ReadFlags(),

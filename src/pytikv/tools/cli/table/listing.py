@@ -34,10 +34,11 @@ _OPTIONS: Final = (
 @command("pytikv table ls --tables shop.tables", "pytikv table ls --sizes --url tikv://pd1:2379")
 def ls(
     prefix: Annotated[
-        str, typer.Option(metavar="BYTES", help="Without --tables: search only the keys with this prefix.")
+        str, typer.Option(metavar="BYTES", description="Without --tables: search only the keys with this prefix.")
     ] = "",
     sizes: Annotated[
-        bool, typer.Option("--sizes", help="Count the rows and bytes of each table and index. This reads them all.")
+        bool,
+        typer.Option("--sizes", description="Count the rows and bytes of each table and index. This reads them all."),
     ] = False,
     flags: TableFlags = TableFlags(),
 ) -> None:

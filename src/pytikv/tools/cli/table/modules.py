@@ -37,10 +37,12 @@ if TYPE_CHECKING:
 TablesOption = Annotated[
     str | None,
     typer.Option(
-        "--tables", envvar="PYTIKV_TABLES", help="Module with the tables: shop.tables, shop.tables:users or tables.py."
+        "--tables",
+        envvar="PYTIKV_TABLES",
+        description="Module with the tables: shop.tables, shop.tables:users or tables.py.",
     ),
 ]
-NameArgument = Annotated[str, typer.Argument(metavar="TABLE", help="Name of the table.")]
+NameArgument = Annotated[str, typer.Argument(metavar="TABLE", description="Name of the table.")]
 
 _ADVICE = "set --tables or PYTIKV_TABLES to a module: shop.tables, shop.tables:users or tables.py"
 
@@ -64,7 +66,9 @@ class ReadFlags(TableFlags):
 
     prefix: Annotated[
         str | None,
-        typer.Option(metavar="BYTES", help="Without --tables: the prefix of the table's keys. Default: searched for."),
+        typer.Option(
+            metavar="BYTES", description="Without --tables: the prefix of the table's keys. Default: searched for."
+        ),
     ] = None
 
     def table(self, name: str) -> Table[Any]:

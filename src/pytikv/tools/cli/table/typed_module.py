@@ -19,9 +19,11 @@ from pytikv.tools.cli.table.modules import find_variables
 
 @command("pytikv table types --tables shop.tables --out shop/typed.py")
 def types(
-    out: Annotated[Path, typer.Option(metavar="FILE", help="The module to write.")],
+    out: Annotated[Path, typer.Option(metavar="FILE", description="The module to write.")],
     tables: ModulesOption = None,
-    check: Annotated[bool, typer.Option("--check", help="Write nothing, and exit with 1 if FILE is stale.")] = False,
+    check: Annotated[
+        bool, typer.Option("--check", description="Write nothing, and exit with 1 if FILE is stale.")
+    ] = False,
     as_json: JsonOption = False,
 ) -> None:
     """Write a module that tells type checkers the fields and keys of the tables.

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
 _PROBLEMS_SHOWN = 10
 
-BatchOption = Annotated[int, typer.Option(metavar="ROWS", min=1, max=10_240, help="Rows in a transaction.")]
+BatchOption = Annotated[int, typer.Option(metavar="ROWS", ge=1, le=10_240, description="Rows in a transaction.")]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -47,8 +47,8 @@ class PaceFlags:
     """The options of the commands that work on many rows in parallel."""
 
     batch: BatchOption = 256
-    jobs: Annotated[int, typer.Option(metavar="N", min=1, max=64, help="Ranges of rows to work on at once.")] = 1
-    rate: Annotated[float | None, typer.Option(metavar="ROWS", min=1, help="Limit for rows per second.")] = None
+    jobs: Annotated[int, typer.Option(metavar="N", ge=1, le=64, description="Ranges of rows to work on at once.")] = 1
+    rate: Annotated[float | None, typer.Option(metavar="ROWS", ge=1, description="Limit for rows per second.")] = None
 
 
 @contextlib.contextmanager
@@ -60,16 +60,19 @@ def job_options(pace: PaceFlags, workers: WorkerFlags, flags: TableFlags) -> Ite
 
 @command("pytikv table check user --repair")
 def check(
-    name: Annotated[str | None, typer.Argument(metavar="[TABLE]", help="Name of the table. Default: all.")] = None,
-    repair: Annotated[bool, typer.Option("--repair", help="Repair the indexes.")] = False,
+    name: Annotated[
+        str | None, typer.Argument(metavar="[TABLE]", description="Name of the table. Default: all.")
+    ] = None,
+    repair: Annotated[bool, typer.Option("--repair", description="Repair the indexes.")] = False,
     pace: PaceFlags = PaceFlags(),
     workers: WorkerFlags = WorkerFlags(),
     after: Annotated[
-        str, typer.Option(metavar="POSITION", help="Continue an interrupted check at the position that it printed.")
+        str,
+        typer.Option(metavar="POSITION", description="Continue an interrupted check at the position that it printed."),
     ] = "",
     job: Annotated[
         str | None,
-        typer.Option("--name", metavar="NAME", help="Store the progress, so that the same command can resume."),
+        typer.Option("--name", metavar="NAME", description="Store the progress, so that the same command can resume."),
     ] = None,
     flags: TableFlags = TableFlags(),
 ) -> None:
@@ -158,7 +161,9 @@ def _described(problem: Problem) -> dict[str, str]:
 
 @command("pytikv table store-schema --tables shop.tables")
 def store_schema(
-    name: Annotated[str | None, typer.Argument(metavar="[TABLE]", help="Name of the table. Default: all.")] = None,
+    name: Annotated[
+        str | None, typer.Argument(metavar="[TABLE]", description="Name of the table. Default: all.")
+    ] = None,
     flags: TableFlags = TableFlags(),
 ) -> None:
     """Store the schemas of tables without migrations now, as their first write would.
@@ -206,7 +211,7 @@ async def _store_schema(db: AsyncTransactionClient, table: Table[Any]) -> bool:
 @command("pytikv table build-index user age")
 def build_index(
     name: NameArgument,
-    index: Annotated[str, typer.Argument(help="Name of the index.")],
+    index: Annotated[str, typer.Argument(description="Name of the index.")],
     pace: PaceFlags = PaceFlags(),
     workers: WorkerFlags = WorkerFlags(),
     flags: TableFlags = TableFlags(),
@@ -231,7 +236,7 @@ def build_index(
 @command("pytikv table drop-index user age")
 def drop_index(
     name: NameArgument,
-    index: Annotated[str, typer.Argument(help="Name of the index.")],
+    index: Annotated[str, typer.Argument(description="Name of the index.")],
     batch: BatchOption = 256,
     flags: TableFlags = TableFlags(),
 ) -> None:
@@ -250,11 +255,14 @@ def drop_index(
 def sweep(
     name: NameArgument,
     every: Annotated[
-        float | None, typer.Option(metavar="SECONDS", min=0.01, max=43_200, help="Sweep at this interval until Ctrl-C.")
+        float | None,
+        typer.Option(metavar="SECONDS", ge=0.01, le=43_200, description="Sweep at this interval until Ctrl-C."),
     ] = None,
     full: Annotated[
         bool,
-        typer.Option("--full", help="Read the expiry index from its start, instead of from the last sweep's position."),
+        typer.Option(
+            "--full", description="Read the expiry index from its start, instead of from the last sweep's position."
+        ),
     ] = False,
     batch: BatchOption = 256,
     flags: TableFlags = TableFlags(),
@@ -293,7 +301,9 @@ def sweep(
 
 @command("pytikv table split order")
 def split(
-    name: Annotated[str | None, typer.Argument(metavar="[TABLE]", help="Name of the table. Default: all.")] = None,
+    name: Annotated[
+        str | None, typer.Argument(metavar="[TABLE]", description="Name of the table. Default: all.")
+    ] = None,
     flags: ReadFlags = ReadFlags(),
 ) -> None:
     """Split regions so that the rows, each index and each shard of a table have their own, and spread the new ones.
