@@ -13,7 +13,7 @@ import contextlib
 import dataclasses
 import uuid
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 import harness
 import links
@@ -27,8 +27,6 @@ from pytikv.server.config import ServeConfig
 from pytikv.server.serve import Server
 from pytikv.testing.sim import Link, World
 from pytikv.tools.simulation.disk import Disk
-
-T = TypeVar("T")
 
 ROUND_TRIP_S = 0.001
 _SERVER_START_S = 0.1
@@ -66,7 +64,7 @@ class Store:
                 await db.delete_range(prefix, prefix_end(prefix))
 
 
-Benchmark = Callable[[Store], Coroutine[Any, Any, T]]
+type Benchmark[T] = Callable[[Store], Coroutine[Any, Any, T]]
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -95,7 +93,7 @@ def count(text: str) -> int:
     return int(text)
 
 
-def run(benchmark: Benchmark[T], given: argparse.Namespace, *, has_proxies: bool = False) -> T:
+def run[T](benchmark: Benchmark[T], given: argparse.Namespace, *, has_proxies: bool = False) -> T:
     """Start the store that the arguments choose, and run a benchmark on it. Raises Unavailable."""
     if given.simulate:
         print(on_tikv.about({"commit": harness.commit(), "simulated with seed": given.seed}))
@@ -119,7 +117,7 @@ def started(target: str | None) -> Iterator[str]:
             yield url
 
 
-def _simulate(benchmark: Benchmark[T], seed: int) -> T:
+def _simulate[T](benchmark: Benchmark[T], seed: int) -> T:
     async def main(rt: Runtime) -> T:
         await rt.sleep(_SERVER_START_S)
         return await benchmark(Store(rt, "tikv://server:2379", is_simulated=True))

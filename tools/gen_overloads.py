@@ -10,7 +10,7 @@ import textwrap
 from collections.abc import Iterator
 from pathlib import Path
 
-from gen_twins import TO_BLOCKING, translated
+from gen_twins import TO_BLOCKING, translated, type_parameters
 
 HEADER = "# `make generate` writes the blocking overloads in this file, each from the asyncio overload below it.\n"
 BLOCKING = ("Transaction", "TransactionClient", "Snapshot", "BlockingReader", "Readable", "Writable")
@@ -54,4 +54,5 @@ def first_type(function: ast.FunctionDef) -> str:
 def blocking_overload(original: ast.FunctionDef) -> str:
     parameters, returns = translated(original.args, TO_BLOCKING), translated(original.returns, TO_BLOCKING)
     others = "".join(f"@{name}\n" for name in map(ast.unparse, original.decorator_list) if name != "overload")
-    return f"@overload  # generated\n{others}def {original.name}({parameters}) -> {returns}: ...\n"
+    name = original.name + type_parameters(original)
+    return f"@overload  # generated\n{others}def {name}({parameters}) -> {returns}: ...\n"

@@ -24,7 +24,7 @@ Function = ast.FunctionDef | ast.AsyncFunctionDef
 Renames = tuple[tuple[str, str], ...]
 TO_BLOCKING: Renames = (
     (r"^Coroutine\[Any, Any, (.*)\]$", r"\1"),
-    (r"^AsyncGenerator\[(.*), None\]$", r"Iterator[\1]"),
+    (r"^AsyncGenerator\[(.*)\]$", r"Iterator[\1]"),
     (r"^Connecting\[(.*)\]$", r"\1"),
     (r"\bAwaitable\[(\w+)\]", r"\1"),
     (r"\bAsyncReader\b", "BlockingReader"),
@@ -33,7 +33,7 @@ TO_BLOCKING: Renames = (
 TO_ASYNCIO: Renames = ((r"\bLocal(?=[A-Z])", "AsyncLocal"),)
 
 CLIENT_RESULTS = {
-    "SelfT": "type(self)({}, self._rt)",
+    "Self": "type(self)({}, self._rt)",
     "BatchWriter": "BatchWriter({}, self._rt)",
     "RawBatchWriter": "RawBatchWriter({}, self._rt)",
 }
@@ -197,7 +197,7 @@ def method(twin: Twin, original: Function, docstring: str, old: Function | None 
     marks = "".join(f"    @{name}\n" for name in decorators)
     keyword = "async def" if twin.is_asyncio and waits(twin, original) else "def"
     signature = f"({twin.annotation(original.args)}) -> {twin.annotation(original.returns)}"
-    return f"\n{marks}    {keyword} {original.name}{signature}:\n{docstring}        {body}"
+    return f"\n{marks}    {keyword} {original.name}{type_parameters(original)}{signature}:\n{docstring}        {body}"
 
 
 def forwarding(twin: Twin, original: Function) -> str:
@@ -231,6 +231,10 @@ def translated(annotation: ast.AST | None, renames: Renames) -> str:
     for pattern, replacement in renames:
         text = re.sub(pattern, replacement, text)
     return text
+
+
+def type_parameters(function: Function) -> str:
+    return f"[{', '.join(map(ast.unparse, function.type_params))}]" if function.type_params else ""
 
 
 def parameters(function: Function) -> list[str]:

@@ -1,7 +1,7 @@
 """List products, buy them, and list orders."""
 
 from datetime import UTC, datetime
-from typing import Annotated, Generic, TypeVar
+from typing import Annotated
 from uuid import UUID
 
 from fastapi import APIRouter, HTTPException, Query, Request
@@ -16,8 +16,6 @@ from .tables import Order, Product
 from .typed import orders, products
 from .web import Db
 
-T = TypeVar("T")
-
 router = APIRouter()
 Limit = Annotated[int, Query(ge=1, le=100)]
 
@@ -29,7 +27,7 @@ class Purchase(BaseModel, extra="forbid"):
     quantity: Annotated[StrictInt, Field(ge=1, le=1000)] = 1
 
 
-class Listing(BaseModel, Generic[T]):
+class Listing[T](BaseModel):
     """A page of a list. Send `cursor` with the request for the next page; it is null on the last page."""
 
     rows: list[T]

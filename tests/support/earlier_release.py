@@ -9,7 +9,7 @@ import enum
 import ipaddress
 import pathlib
 import uuid
-from typing import Annotated, Generic, NamedTuple, NotRequired, TypeVar
+from typing import Annotated, NamedTuple, NotRequired
 
 import msgspec
 import pydantic
@@ -18,12 +18,11 @@ from typing_extensions import TypedDict
 from pytikv.model import Index, Table
 from pytikv.proto import metapb_pb2
 
-T = TypeVar("T")
 Status = enum.Enum("Status", "NEW PAID")
 Right = enum.Flag("Right", "READ WRITE")
 
 
-class Span(NamedTuple, Generic[T]):
+class Span[T](NamedTuple):
     label: str
     low: T
 
@@ -33,7 +32,7 @@ class Options(TypedDict):
 
 
 @dataclasses.dataclass
-class Box(Generic[T]):
+class Box[T]:
     item: T
 
 

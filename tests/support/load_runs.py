@@ -1,14 +1,11 @@
 """Helpers for the scripts of a `LoadRun`."""
 
 from collections.abc import Awaitable
-from typing import TypeVar
 
 from pytikv.tools.simulation.overload import LoadRun
 
-T = TypeVar("T")
 
-
-async def within(run: LoadRun, name: str, work: Awaitable[T]) -> T:
+async def within[T](run: LoadRun, name: str, work: Awaitable[T]) -> T:
     """Run `work` in the process `name` and return its result. Everything about a client must run in its process."""
     done: list[T] = []
     failed: list[Exception] = []

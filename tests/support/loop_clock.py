@@ -10,11 +10,9 @@ import asyncio
 import selectors
 import time
 from collections.abc import Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
-
-T = TypeVar("T")
 
 _TURN_S = 0.0001
 _LONGEST_STEP_S = 0.05
@@ -60,7 +58,7 @@ class _Loop(asyncio.SelectorEventLoop):
         return job
 
 
-def run(main: Coroutine[Any, Any, T]) -> T:
+def run[T](main: Coroutine[Any, Any, T]) -> T:
     """Like `asyncio.run`."""
     with pytest.MonkeyPatch.context() as patch, asyncio.Runner(loop_factory=_Loop) as runner:
         now = runner.get_loop().time

@@ -9,7 +9,6 @@ import json
 import sys
 from decimal import Decimal
 from pathlib import Path
-from typing import Generic, TypeVar
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -19,7 +18,6 @@ import pytikv
 from pytikv.model import Table
 
 SAMPLES = Path(__file__).with_suffix(".json")
-T = TypeVar("T")
 
 
 @dataclasses.dataclass
@@ -52,7 +50,7 @@ class Tile:
 
 
 @dataclasses.dataclass
-class Owned(Generic[T]):
+class Owned[T]:
     owner: T
 
 

@@ -6,15 +6,11 @@ import threading
 from collections import deque
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
-from typing import TypeVar
 
 from pytikv._support.signals import join
 
-T = TypeVar("T")
-R = TypeVar("R")
 
-
-def map_in_daemons(function: Callable[[T], R], items: Iterable[T], threads: int) -> list[R]:
+def map_in_daemons[T, R](function: Callable[[T], R], items: Iterable[T], threads: int) -> list[R]:
     """Wait for all calls, then return their results in order, or raise the first error."""
     calls = [(item, Future[R]()) for item in items]
     waiting = deque(calls)

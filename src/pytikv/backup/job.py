@@ -12,7 +12,7 @@ import math
 import threading
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import FIRST_EXCEPTION, Executor, ThreadPoolExecutor, wait
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from pytikv._support.signals import longest_block_s
 from pytikv.backup.format.manifests import File
@@ -25,8 +25,6 @@ from pytikv.jobs.arguments import check_executor
 from pytikv.rt import interruptible
 from pytikv.rt.clock import monotonic
 from pytikv.types import Timestamp
-
-T = TypeVar("T")
 
 STEP_EVERY_S: Final = 1.0
 
@@ -217,12 +215,12 @@ class Job:
         self._expected = least, most
         self._expected_at = monotonic()
 
-    def run(self, work: Callable[[T], None], tasks: Iterable[T]) -> None:
+    def run[T](self, work: Callable[[T], None], tasks: Iterable[T]) -> None:
         """Call `work` with each task, in up to `jobs` threads. The first error stops the rest and is raised."""
         for wave in waves(tasks):
             self._run_wave(work, wave)
 
-    def _run_wave(self, work: Callable[[T], None], tasks: Sequence[T]) -> None:
+    def _run_wave[T](self, work: Callable[[T], None], tasks: Sequence[T]) -> None:
         waiting = iter(tasks)
 
         def work_on() -> None:

@@ -4,22 +4,20 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable, Iterable, Iterator
-from typing import Final, Generic, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 WAVE_TASKS: Final = 100_000
 """With one task per part, a wave covers about 400 GB, so workers are rarely idle between two waves."""
 
 
-def waves(tasks: Iterable[T]) -> Iterator[list[T]]:
+def waves[T](tasks: Iterable[T]) -> Iterator[list[T]]:
     """Yield `tasks` in lists of at most `WAVE_TASKS`."""
     waiting = iter(tasks)
     while wave := list(itertools.islice(waiting, WAVE_TASKS)):
         yield wave
 
 
-class _Recomputed(Generic[T]):
+class _Recomputed[T]:
     def __init__(self, compute: Callable[[], Iterator[T]]) -> None:
         self._compute = compute
 
@@ -27,7 +25,7 @@ class _Recomputed(Generic[T]):
         return self._compute()
 
 
-def reiterable(compute: Callable[[], Iterator[T]]) -> Iterable[T]:
+def reiterable[T](compute: Callable[[], Iterator[T]]) -> Iterable[T]:
     """Make the results of `compute` iterable many times: as a list if they fit in a wave, else by calling it again."""
     first = list(itertools.islice(compute(), WAVE_TASKS + 1))
     return first if len(first) <= WAVE_TASKS else _Recomputed(compute)

@@ -17,7 +17,7 @@ import dataclasses
 import functools
 import re
 from collections.abc import Callable, Mapping
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from pytikv.errors import InvalidArgument, WrongType
 
@@ -27,7 +27,6 @@ MAX_BAGGAGE: Final = 8192
 MAX_BAGGAGE_MEMBERS: Final = 64
 BAGGAGE_NAME: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]{1,256}")
 
-T = TypeVar("T")
 Metadata = tuple[tuple[str, str], ...]
 
 _PRIORITIES: Final = {
@@ -43,7 +42,7 @@ _HEX: Final = re.compile(r"[0-9a-f]+")
 _SAMPLED: Final = 1
 
 
-class Secret(Generic[T]):
+class Secret[T]:
     """A value that only `reveal` shows."""
 
     __slots__ = ("_value",)

@@ -24,7 +24,7 @@ import math
 import sys
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from contextvars import Context, ContextVar, Token
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from pytikv._support.context_vars import reset_variable
 from pytikv.calls.context import NOBODY, CallContext
@@ -99,10 +99,6 @@ def current_deadline() -> float | None:
     return None if ambient is None else ambient.deadline
 
 
-T = TypeVar("T")
-_Block = TypeVar("_Block", bound="_Surrounding")
-
-
 class _Surrounding:
     """A block that changes the settings of the calls inside. One object serves one block at a time."""
 
@@ -113,7 +109,7 @@ class _Surrounding:
     def _inside(self, outer: Ambient) -> Ambient:
         raise NotImplementedError
 
-    def __enter__(self: _Block) -> _Block:
+    def __enter__[Block: _Surrounding](self: Block) -> Block:
         if self._token is not None:
             raise InvalidArgument(f"this {type(self).__name__} is already in use: create a new one for each with block")
         outer = _ambient.get()
@@ -299,7 +295,7 @@ def seconds_of_call(options: Timed) -> float:
     return options.timeout if name is None else options.sla.seconds(name)
 
 
-def on_behalf(work: Callable[[], Coroutine[Any, Any, T]]) -> Callable[[], Coroutine[Any, Any, T]]:
+def on_behalf[T](work: Callable[[], Coroutine[Any, Any, T]]) -> Callable[[], Coroutine[Any, Any, T]]:
     """Return `work` for a task that has called `forget_ambient`: the work runs in the present context, but without the
     deadline."""
     context = current_context()
@@ -317,7 +313,7 @@ def on_behalf(work: Callable[[], Coroutine[Any, Any, T]]) -> Callable[[], Corout
     return run
 
 
-def run_in_context(whose: CallContext | None, work: Callable[[], T]) -> T:
+def run_in_context[T](whose: CallContext | None, work: Callable[[], T]) -> T:
     """Run `work` with this context, and with none of the present settings and context variables."""
     variables = Context()
     if whose is not None:

@@ -18,12 +18,10 @@ import logging
 import warnings
 from collections.abc import Callable, Iterable, Iterator
 from types import GeneratorType
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from pytikv.calls.blocks import current_block, surrounding_transactions
 from pytikv.errors import InvalidArgument
-
-T = TypeVar("T")
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -43,7 +41,7 @@ class _Use(NamedTuple):
     """How many it gave. None: it is not known to have been read to its end."""
 
 
-class _Items(list[T]):
+class _Items[T](list[T]):
     """The items of an iterator. A blocking call passes them on in its place."""
 
     source: object
@@ -143,7 +141,7 @@ def all_arguments(fn: object, args: Iterable[object]) -> Iterable[object]:
     return [*args, *fn.args, *fn.keywords.values()] if isinstance(fn, functools.partial) else args
 
 
-def take_all(values: Iterable[T]) -> list[T]:
+def take_all[T](values: Iterable[T]) -> list[T]:
     """Return the items of an argument. Raises InvalidArgument for an iterator that an earlier attempt has used up."""
     # Lists and tuples come first, because the check for an abstract class is slow.
     if isinstance(values, (list, tuple)) or not isinstance(values, Iterator):

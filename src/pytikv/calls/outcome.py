@@ -14,12 +14,10 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from types import TracebackType
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from pytikv._support.context_vars import reset_variable
 from pytikv.errors import Outcome, TikvError
-
-T = TypeVar("T")
 
 _current: ContextVar[WriteCount | None] = ContextVar("pytikv_write_count", default=None)
 
@@ -68,13 +66,13 @@ class WriteCount:
             settle(error, self.writes)
 
 
-async def counted(work: Callable[..., Awaitable[T]], /, *args: Any, **options: Any) -> T:
+async def counted[T](work: Callable[..., Awaitable[T]], /, *args: Any, **options: Any) -> T:
     """Call and await `work` in a `WriteCount`."""
     with WriteCount():
         return await work(*args, **options)
 
 
-async def uncounted(work: Awaitable[T]) -> T:
+async def uncounted[T](work: Awaitable[T]) -> T:
     """Await `work`, whose writes change no data, and so do not count for the outcome of the call."""
     token = _current.set(None)
     try:

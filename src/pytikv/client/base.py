@@ -10,7 +10,7 @@ import dataclasses
 import os
 from collections.abc import Mapping, Sequence
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, ClassVar, Final, Generic, NoReturn, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn, Protocol, Self
 
 from pytikv.calls.service_classes import Sla
 from pytikv.client.arguments import check_range
@@ -45,9 +45,6 @@ ConnectTarget = str | Sequence[str] | OpenClient
 
 PING_KEY: Final = b"\xff\xffpytikv/ping"
 """The key that `ping` reads. Nothing writes it, so the read never waits for a lock."""
-
-BackendT = TypeVar("BackendT", bound=Backend)
-SelfT = TypeVar("SelfT", bound="AsyncBase[Any]")
 
 
 def client_config(target: str | Sequence[str], options: Mapping[str, Any]) -> tuple[Target, ClientConfig]:
@@ -99,7 +96,7 @@ def not_picklable(client: object) -> TypeError:
     return TypeError(f"an open {type(client).__name__} cannot be copied or pickled: connect in each process")
 
 
-class AsyncBase(Generic[BackendT]):
+class AsyncBase[BackendT: Backend]:
     """Made by `connect`; closed by `close` or `async with`."""
 
     __slots__ = ("__weakref__", "_backend", "_connection", "is_owner")
@@ -126,7 +123,7 @@ class AsyncBase(Generic[BackendT]):
         return f"<{type(self).__name__} {place} {state}>"
 
     @classmethod
-    def connect(cls: type[SelfT], target: ConnectTarget, **options: Unpack[ConnectOptions]) -> Connecting[SelfT]:
+    def connect(cls, target: ConnectTarget, **options: Unpack[ConnectOptions]) -> Connecting[Self]:
         """Connect to `target`, a URL or a list of PD addresses. `options` are the fields of `ClientConfig`.
 
         `target` may also be an open client of any class. The new client then has that client's store, keyspace and
@@ -138,9 +135,7 @@ class AsyncBase(Generic[BackendT]):
         return Connecting(cls._connect(target, options, needs_all_data=True))
 
     @classmethod
-    async def _connect(
-        cls: type[SelfT], target: ConnectTarget, options: Mapping[str, Any], *, needs_all_data: bool
-    ) -> SelfT:
+    async def _connect(cls, target: ConnectTarget, options: Mapping[str, Any], *, needs_all_data: bool) -> Self:
         # The import is here so that blocking programs do not load asyncio.
         from pytikv.rt.aio import AioRuntime
 
@@ -156,7 +151,7 @@ class AsyncBase(Generic[BackendT]):
             raise
 
     @classmethod
-    async def _open(cls: type[SelfT], rt: Runtime, target: ConnectTarget, options: Mapping[str, Any]) -> SelfT:
+    async def _open(cls, rt: Runtime, target: ConnectTarget, options: Mapping[str, Any]) -> Self:
         given: Any = getattr(target, "_last_core", target)
         is_client = isinstance(given, AsyncBase)
         place, config = _config_like(given, options) if is_client else client_config(given, options)
@@ -173,7 +168,7 @@ class AsyncBase(Generic[BackendT]):
         return await cls._open_place(rt, place, config)
 
     @classmethod
-    async def _open_place(cls: type[SelfT], rt: Runtime, place: Target, config: ClientConfig) -> SelfT:
+    async def _open_place(cls, rt: Runtime, place: Target, config: ClientConfig) -> Self:
         backend = await cls._open_backend(rt, place, config)
         url = str(dataclasses.replace(place, keyspace=config.keyspace))
         connection = Connection(rt, backend, _anchored(place), url)
@@ -233,7 +228,7 @@ class AsyncBase(Generic[BackendT]):
     async def _finish(self, backend: Any) -> None:
         """End the background work within `timeout`. No new calls begin any more."""
 
-    async def __aenter__(self: SelfT) -> SelfT:
+    async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(
@@ -276,7 +271,7 @@ class AsyncBase(Generic[BackendT]):
         borders = await self._backend.region_borders(low, high)
         return list(map(KeyRange, [low, *borders], [*borders, high]))
 
-    def _view(self: SelfT, options: Mapping[str, Any]) -> SelfT:
+    def _view(self, options: Mapping[str, Any]) -> Self:
         """Return a client with other options. None keeps an option."""
         changes = {name: value for name, value in options.items() if value is not None}
         fixed = [name for name in changes if name not in self._VIEW_OPTIONS]

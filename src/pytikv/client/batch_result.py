@@ -5,14 +5,12 @@ from __future__ import annotations
 import dataclasses
 import logging
 from collections.abc import Hashable
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from pytikv.calls.outcome import settle
 from pytikv.errors import IncompleteWrite, Outcome, TikvError
 from pytikv.observe.redaction import quoting, redacted_error
 from pytikv.rt.tracebacks import to_keep, to_raise
-
-ItemT = TypeVar("ItemT", bound=Hashable)
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -21,7 +19,7 @@ MAX_BYTES = 1 << 20
 
 
 @dataclasses.dataclass(slots=True)
-class BatchResult(Generic[ItemT]):
+class BatchResult[ItemT: Hashable]:
     """The result of a batch writer. Items are keys, or for tables, pairs of table name and row key."""
 
     written: int = 0

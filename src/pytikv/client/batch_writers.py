@@ -3,20 +3,19 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Hashable
 from types import TracebackType
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self
 
 from pytikv.client.arguments import check_count
-from pytikv.client.batch_result import BatchResult, ItemT, log_errors, raise_errors
+from pytikv.client.batch_result import BatchResult, log_errors, raise_errors
 from pytikv.client.lifetime import UNSENT
 from pytikv.errors import IncompleteWrite, Outcome
 from pytikv.rt.caller import CallerRuntime
 from pytikv.settings.strictness import Hazard, report
 
-CoreT = TypeVar("CoreT", bound="AsyncWriter[Any]")
 
-
-class AsyncWriter(Generic[ItemT]):
+class AsyncWriter[ItemT: Hashable]:
     """The base of the asyncio writers. The end of the block sends the rest, unless the block has failed."""
 
     def __init__(self, max_items: int | None, max_bytes: int, unsent: set[object]) -> None:
@@ -75,7 +74,7 @@ def report_unsent(unsent: set[object], *, strict: bool) -> None:
     report(Hazard.UNSENT_BATCH, IncompleteWrite(UNSENT, outcome=Outcome.NOT_APPLIED), strict=strict)
 
 
-class Writer(Generic[CoreT, ItemT]):
+class Writer[CoreT: AsyncWriter[Any], ItemT: Hashable]:
     """The base of the blocking writers."""
 
     def __init__(self, core: CoreT, rt: CallerRuntime) -> None:

@@ -14,7 +14,7 @@ import threading
 from collections.abc import Generator, Iterable, Iterator, Mapping
 from contextvars import Context
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, ClassVar, Final, Generic, NoReturn, TypeVar, cast
+from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn, Self, cast
 
 from pytikv.calls.iterators import take_all
 from pytikv.calls.service_classes import Sla
@@ -34,14 +34,11 @@ if TYPE_CHECKING:
     from pytikv.client.option_types import ConnectOptions
     from pytikv.observe.metrics import MetricsServer
 
-T = TypeVar("T")
-CoreT = TypeVar("CoreT", bound=AsyncBase[Any])
-SelfT = TypeVar("SelfT", bound="BlockingBase[Any]")
 
 _HANDLER_WAIT_S: Final = 1.0
 
 
-def listed(items: T) -> T:
+def listed[T](items: T) -> T:
     """Read an iterable before its call begins, because it may use the same client, and calls cannot be nested.
 
     Mappings and wrong arguments stay as they are, for the call to check.
@@ -95,7 +92,7 @@ def _read_pairs(rt: CallerRuntime, pages: Pages, owner: object, end: _End) -> Ge
     end.has_failed = False
 
 
-class BlockingBase(Generic[CoreT]):
+class BlockingBase[CoreT: AsyncBase[Any]]:
     """Made by `connect`; closed by `close` or `with`."""
 
     __slots__ = ("__weakref__", "_closer", "_is_inherited", "_last_core", "_last_rt")
@@ -135,7 +132,7 @@ class BlockingBase(Generic[CoreT]):
         text = repr(self._last_core).replace("Async", "", 1)
         return text.replace(" closed>", " inherited>") if isinstance(self._last_core._backend, Forked) else text
 
-    def __enter__(self: SelfT) -> SelfT:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(
@@ -165,20 +162,20 @@ class BlockingBase(Generic[CoreT]):
                 self._rt.close()
 
     @classmethod
-    def _connect(cls: type[SelfT], target: ConnectTarget, options: Mapping[str, Any], *, needs_all_data: bool) -> SelfT:
+    def _connect(cls, target: ConnectTarget, options: Mapping[str, Any], *, needs_all_data: bool) -> Self:
         rt = CallerRuntime()
         try:
             core = rt.run(cls._CORE._open(rt, target, options))
             if needs_all_data:
                 rt.run(core._refuse_unfinished())
             core._connection.drop_runtime = rt.close
-            return cls(core, rt)
+            return cls(cast("CoreT", core), rt)
         except BaseException:
             rt.close()
             raise
 
     @classmethod
-    def connect(cls: type[SelfT], target: ConnectTarget, **options: Unpack[ConnectOptions]) -> SelfT:
+    def connect(cls, target: ConnectTarget, **options: Unpack[ConnectOptions]) -> Self:
         """Connect to `target`, a URL or a list of PD addresses. `options` are the fields of `ClientConfig`.
 
         `target` may also be an open client of any class. The new client then has that client's store, keyspace and

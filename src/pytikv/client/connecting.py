@@ -5,12 +5,10 @@ from __future__ import annotations
 from collections.abc import Coroutine, Generator
 from contextlib import AbstractAsyncContextManager
 from types import TracebackType
-from typing import Any, TypeVar
-
-ClientT = TypeVar("ClientT", bound=AbstractAsyncContextManager[Any])
+from typing import Any
 
 
-class Connecting(Coroutine[Any, Any, ClientT]):
+class Connecting[ClientT: AbstractAsyncContextManager[Any]](Coroutine[Any, Any, ClientT]):
     """A client that is about to connect. Await it, or use it in an `async with` statement, which closes the client.
 
     The object is a coroutine, so that it can also become a task.

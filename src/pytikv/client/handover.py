@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import inspect
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any, NamedTuple, Required, TypedDict, TypeVar, Unpack
+from typing import Any, NamedTuple, Required, TypedDict, Unpack
 
 from pytikv.client.base import AsyncBase, ConnectTarget
 from pytikv.client.blocking_base import BlockingBase
@@ -29,8 +29,6 @@ from pytikv.settings.url import Target
 from pytikv.types import KeyRange
 
 Client = AsyncBase[Any] | BlockingBase[Any]
-AsyncT = TypeVar("AsyncT", bound=AsyncBase[Any])
-BlockingT = TypeVar("BlockingT", bound=BlockingBase[Any])
 
 
 class Address(NamedTuple):
@@ -63,12 +61,16 @@ class Address(NamedTuple):
         return client
 
 
-def connect_for_admin(client_type: type[BlockingT], target: ConnectTarget, **options: Any) -> BlockingT:
+def connect_for_admin[BlockingT: BlockingBase[Any]](
+    client_type: type[BlockingT], target: ConnectTarget, **options: Any
+) -> BlockingT:
     """Like `connect`, but also during an unfinished restore. For tools that serve no data to an application."""
     return client_type._connect(target, options, needs_all_data=False)
 
 
-def connect_async_for_admin(client_type: type[AsyncT], target: ConnectTarget, **options: Any) -> Connecting[AsyncT]:
+def connect_async_for_admin[AsyncT: AsyncBase[Any]](
+    client_type: type[AsyncT], target: ConnectTarget, **options: Any
+) -> Connecting[AsyncT]:
     """Like `connect_for_admin`, for an asyncio client."""
     return Connecting(client_type._connect(target, options, needs_all_data=False))
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import re
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from pytikv.calls.current import effective
 from pytikv.client.base import gathered_config
@@ -19,8 +19,6 @@ from pytikv.client.requests.cluster import Cluster, open_cluster
 from pytikv.errors import InvalidArgument, Outcome, ServerError, UnsupportedByServer
 from pytikv.rt.caller import CallerRuntime
 from pytikv.settings.client_config import ClientConfig
-
-T = TypeVar("T")
 
 _PATH: Final = "/pd/api/v2/keyspaces"
 _PAGE: Final = 100
@@ -84,7 +82,9 @@ async def _require_api_v2(cluster: Cluster, deadline: float) -> None:
         )
 
 
-def with_cluster(url: str, options: dict[str, Any], work: Callable[[Cluster, ClientConfig, float], Awaitable[T]]) -> T:
+def with_cluster[T](
+    url: str, options: dict[str, Any], work: Callable[[Cluster, ClientConfig, float], Awaitable[T]]
+) -> T:
     """Connect to a cluster without entering a keyspace, and call `work` with it, its options and a deadline."""
     target, (config, _) = gathered_config(url, options)
 

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable, Coroutine, Sequence
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 from pytikv.calls.outcome import counted
 from pytikv.client.pages import Pages, Pair
@@ -44,10 +44,7 @@ async def record_raw_page(pages: Pages, telemetry: Telemetry) -> Sequence[Pair]:
     return [] if pages.is_done else await telemetry.run("raw_scan", pages.next_page())
 
 
-OperationT = TypeVar("OperationT", bound=Callable[..., Coroutine[Any, Any, Any]])
-
-
-def recorded(operation: OperationT) -> OperationT:
+def recorded[OperationT: Callable[..., Coroutine[Any, Any, Any]]](operation: OperationT) -> OperationT:
     """Record an operation of a client (`AsyncBase`) as ``client_`` and its name.
 
     Its writes are counted, with or without a sink, so that its errors have the outcome of the whole operation.

@@ -6,7 +6,6 @@ from __future__ import annotations
 
 import abc
 from collections.abc import AsyncIterator, Iterator
-from typing import Generic, TypeVar
 
 from pytikv.client import blocking_base
 from pytikv.client.arguments import check_bytes, check_count, check_range, prefix_end
@@ -93,10 +92,7 @@ class AsyncScans:
         return iterate(self._scan(prefix, prefix_end(prefix), limit, reverse, keys_only, batch_size), self)
 
 
-CoreT = TypeVar("CoreT", bound=AsyncScans)
-
-
-class Scans(Generic[CoreT]):
+class Scans[CoreT: AsyncScans]:
     """The blocking methods. A subclass has its asyncio counterpart in `_core`."""
 
     __slots__ = ()

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from typing import Any, TypeAlias
+from typing import Any
 
 from pytikv.cluster.members import Member
 
-Cut: TypeAlias = Collection[frozenset[int]]
+type Cut = Collection[frozenset[int]]
 
 
 def store_of(member: Member, stores: Mapping[str, Any]) -> Mapping[str, Any] | None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from pytikv.calls.current import current_ambient, end_of_call
 from pytikv.calls.outcome import WriteCount, count_writes
@@ -30,7 +30,6 @@ from pytikv.types import Checksum, CompareAndSwap, KeyRange
 if TYPE_CHECKING:
     from pytikv.client.txn.backend.interface import TxnBackend
 
-ItemT = TypeVar("ItemT")
 
 _BATCH_BYTES: Final = 1 << 20
 _BATCH_KEYS: Final = 8192
@@ -152,7 +151,7 @@ class EmbeddedRaw(EmbeddedView):
         parts = [keys[start : start + _BATCH_KEYS] for start in range(0, len(keys), _BATCH_KEYS)]
         return await self._write_all(parts, apply, lambda key: key)
 
-    async def _write_all(
+    async def _write_all[ItemT](
         self,
         parts: Sequence[Sequence[ItemT]],
         apply: Callable[[Sequence[ItemT]], int],

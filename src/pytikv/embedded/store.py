@@ -29,7 +29,7 @@ from __future__ import annotations
 import math
 import os
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from pytikv._support.interrupts import pass_interrupt
 from pytikv.calls.current import end_of_call
@@ -62,7 +62,6 @@ if TYPE_CHECKING:
     from pytikv.server.feed.stream import FeedStream
     from pytikv.server.storage.txn_storage import TxnStorage
 
-T = TypeVar("T")
 
 _TIMESTAMPS_PER_BATCH: Final = 1 << 17
 INLINE_KEYS: Final = 512
@@ -341,7 +340,7 @@ class EmbeddedView:
             self._turn = max(TURN_KEYS // self._busy, _SHARE_KEYS)
             self._busy -= 1
 
-    async def _read(self, count: int, function: Callable[..., T], *args: object) -> T:
+    async def _read[T](self, count: int, function: Callable[..., T], *args: object) -> T:
         """Run a short read here, and a longer read in another thread."""
         return function(*args) if count <= INLINE_KEYS else await self.rt.run_blocking(function, *args)
 

@@ -28,7 +28,7 @@ import math
 import threading
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from google.protobuf.message import Message
 
@@ -40,7 +40,7 @@ from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.connections.rpcs import KV_BATCH_GET, KV_GET, KV_PESSIMISTIC_LOCK, KV_SCAN, SPLIT_REGION, Rpc
 from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.call import Call
-from pytikv.client.txn.backend.interface import DEFAULT_CONTEXT, GcBarrier, GcState, ItemT, RequestContext, TxnBackend
+from pytikv.client.txn.backend.interface import DEFAULT_CONTEXT, GcBarrier, GcState, RequestContext, TxnBackend
 from pytikv.client.txn.backend.shared_state import Shared, new_shared
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.txn.options import TxnOptions
@@ -183,7 +183,6 @@ class EmbeddedPd(EmbeddedView):
 
 # --- txn --------------------------------------------------------------------------------------------------------------
 
-T = TypeVar("T")
 
 _REGION: Final = "the embedded store"
 _LARGE_PAGE: Final = "the page of a scan is too large"
@@ -269,7 +268,7 @@ class EmbeddedTxn(EmbeddedPd):
             raise
         return None if done is None else Timestamp(done[0])
 
-    async def _run(self, keys: float, deadline: float, command: Callable[..., T], *args: Any) -> T:
+    async def _run[T](self, keys: float, deadline: float, command: Callable[..., T], *args: Any) -> T:
         """Run a command here or in another thread, depending on its number of keys.
 
         While a long command is running, event loops start no short commands, which might have to wait for its keys.
@@ -286,7 +285,7 @@ class EmbeddedTxn(EmbeddedPd):
         finally:
             long_commands.pop()
 
-    async def _begin_by(self, deadline: float, command: Callable[..., T], *args: Any) -> T:
+    async def _begin_by[T](self, deadline: float, command: Callable[..., T], *args: Any) -> T:
         """Run a command in another thread. Raises DeadlineExceeded if all threads are busy until `deadline`."""
         command = partial(run_until, self.rt.now, deadline, command)
         if not self._is_async:
@@ -310,7 +309,7 @@ class EmbeddedTxn(EmbeddedPd):
             pass_interrupt()
             raise DeadlineExceeded(_NO_THREAD) from None
 
-    async def _run_elsewhere(self, command: Callable[..., T], *args: Any) -> T:
+    async def _run_elsewhere[T](self, command: Callable[..., T], *args: Any) -> T:
         """Run a command in another thread. A cancelled lock request ends first, because its locks are released next."""
         if args[0] != KV_PESSIMISTIC_LOCK.name:
             return await self.rt.run_blocking(command, *args)
@@ -350,7 +349,7 @@ class EmbeddedTxn(EmbeddedPd):
     async def find(self, key: bytes, call: Call) -> Any:
         return _REGION
 
-    async def group(
+    async def group[ItemT](
         self, items: Sequence[ItemT], key_of: Callable[[ItemT], bytes] | None, call: Call
     ) -> list[tuple[Any, Sequence[ItemT]]]:
         return [(_REGION, items)]

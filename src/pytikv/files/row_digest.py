@@ -9,12 +9,10 @@ from __future__ import annotations
 import array
 import zlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pytikv.errors import InvalidArgument
 from pytikv.files.csv_rows import BadRow, Chunk
-
-T = TypeVar("T")
 
 MAX_PENDING_ROWS: Final = 1 << 24
 """The most rows whose checksums are kept while they are read but not acknowledged. Older ones are dropped."""
@@ -55,7 +53,7 @@ class RowDigest:
         else:
             self._sum = zlib.crc32(ascii(tuple(columns)).encode())
 
-    def of_rows(self, rows: Iterable[T | BadRow], content: Callable[[T], bytes]) -> Iterator[T | BadRow]:
+    def of_rows[T](self, rows: Iterable[T | BadRow], content: Callable[[T], bytes]) -> Iterator[T | BadRow]:
         """Pass on single rows, and add `content(row)` of each to the checksum."""
         for row in rows:
             self._add([b"" if isinstance(row, BadRow) else content(row)])

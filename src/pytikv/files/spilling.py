@@ -6,14 +6,13 @@ import contextlib
 import marshal
 import weakref
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from pytikv.errors import TikvError
 
 if TYPE_CHECKING:
     import sqlite3
 
-T = TypeVar("T")
 
 MEMORY_BYTES = 32 << 20
 """The memory that one map may use before it spills its pairs to disk."""
@@ -99,7 +98,7 @@ class SpillMap:
             raise TikvError(f"cannot use a temporary file ({error}): free some space in TMPDIR") from None
 
 
-class SpillList(Generic[T]):
+class SpillList[T]:
     """A list that spills to disk. Its items must be values that `marshal` supports, and are returned as copies."""
 
     def __init__(self) -> None:

@@ -50,7 +50,7 @@ import base64
 import contextlib
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader, backend_of, run_own, snapshot_at, write_all
@@ -59,8 +59,6 @@ from pytikv.client.unfinished import RESERVED_PREFIX
 from pytikv.errors import CommitUndetermined, StorageError, format_key
 from pytikv.jobs.errors import JobCancelled, JobFinished, JobTakenOver
 from pytikv.jobs.parts import JobPart, Record
-
-T = TypeVar("T")
 
 LOST_COMMITS: Final = 20
 _ATTACHMENTS_IN_PAGE: Final = 16
@@ -78,7 +76,7 @@ def value_of(held: Mapping[str, Any]) -> bytes:
     return json.dumps({**_NO_MARKER, "job": held}, separators=(",", ":")).encode()
 
 
-def decode(key: bytes, value: bytes, read: Callable[[Mapping[str, Any]], T]) -> T:
+def decode[T](key: bytes, value: bytes, read: Callable[[Mapping[str, Any]], T]) -> T:
     """Unwrap a stored value, and convert its JSON object with `read`. Raises StorageError."""
     try:
         return read(json.loads(value)["job"])
@@ -86,7 +84,7 @@ def decode(key: bytes, value: bytes, read: Callable[[Mapping[str, Any]], T]) -> 
         raise StorageError(f"the reserved key {format_key(key)} does not belong to a job: delete it") from None
 
 
-async def change(db: AsyncTransactionClient, edit: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
+async def change[T](db: AsyncTransactionClient, edit: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
     """Run the idempotent function `edit` in a transaction, and repeat it if the commit's outcome is unknown.
 
     The transaction is pessimistic, because it would keep conflicting with the steps of a running job.

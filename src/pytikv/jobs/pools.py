@@ -19,7 +19,7 @@ import uuid
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Callable, Sequence
 from concurrent.futures import BrokenExecutor, Executor, Future, ProcessPoolExecutor, ThreadPoolExecutor
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from pytikv.calls.current import current_context, current_deadline
 from pytikv.calls.outcome import count_writes
@@ -33,8 +33,6 @@ from pytikv.jobs.slices import SliceRequest, SliceResult, TimeSlice, Work
 from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
-
-T = TypeVar("T")
 
 Report = Callable[[JobPart, Sequence[Any]], bool]
 
@@ -173,7 +171,7 @@ class _ExecutorPool(ABC):
             self._warnings.add(text)
             logger.warning("%s", text)
 
-    async def result(self, submit: Callable[[], Future[T]], seconds: float) -> T:
+    async def result[T](self, submit: Callable[[], Future[T]], seconds: float) -> T:
         """Submit a task that takes about `seconds`, and return its result. Raises WorkerFailed, DeadlineExceeded."""
         try:
             if not self._futures:
@@ -188,7 +186,7 @@ class _ExecutorPool(ABC):
             self._is_broken = self._has_lost_task = True
             raise WorkerFailed(f"a worker has died ({error}), so the executor must be replaced") from error
 
-    def _outcome(self, future: Future[T]) -> T:
+    def _outcome[T](self, future: Future[T]) -> T:
         if future.cancelled():
             self._has_lost_task = not self._can_cancel
             raise WorkerFailed("the executor has cancelled a task of the job")

@@ -27,7 +27,7 @@ import uuid
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Executor, ProcessPoolExecutor
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from pytikv._version import __version__
 from pytikv.calls.context import CallContext
@@ -41,14 +41,12 @@ from pytikv.jobs.slices import SliceRequest, SliceResult, TimeSlice, Work
 from pytikv.jobs.source_modules import ModuleSource
 from pytikv.rt.clock import monotonic
 
-T = TypeVar("T")
-
 IDLE_S: Final = 10.0
 
 _PROCESS: Final = uuid.uuid4().hex
 
 
-class Sealed(Generic[T]):
+class Sealed[T]:
     """Wraps an argument of a task, so that the executor neither logs nor traverses its content."""
 
     def __init__(self, content: T, context: CallContext | None = None) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import builtins
 import os
 from collections.abc import AsyncGenerator, Callable, Iterator, Mapping, Sequence
-from typing import Any, Generic, Literal, Self, TypeVar
+from typing import Any, Literal, Self
 
 from pytikv.k8s.cache import Index
 from pytikv.k8s.client import AsyncOperatorClient
@@ -20,11 +20,8 @@ from pytikv.k8s.resources import AsyncResources, Event, Selector
 from pytikv.k8s.state import ClusterState
 from pytikv.k8s.transport import AsyncHttp, BlockingHttp, drive
 
-R = TypeVar("R", bound=Resource)
-T = TypeVar("T")
 
-
-def _each(generator: AsyncGenerator[T]) -> Iterator[T]:
+def _each[T](generator: AsyncGenerator[T]) -> Iterator[T]:
     """Iterate over an asynchronous generator that never waits for an event loop."""
     try:
         while True:
@@ -36,7 +33,7 @@ def _each(generator: AsyncGenerator[T]) -> Iterator[T]:
         drive(generator.aclose())
 
 
-class Resources(Generic[R]):
+class Resources[R: Resource]:
     """The objects of one kind in one namespace, or in all namespaces (`ALL_NAMESPACES`)."""
 
     def __init__(self, core: AsyncResources[R]) -> None:
@@ -135,14 +132,14 @@ class OperatorClient:
         """Close the connections."""
         drive(self._core.close())
 
-    def resources(self, kind: type[R], *, namespace: str | None = None) -> Resources[R]:
+    def resources[R: Resource](self, kind: type[R], *, namespace: str | None = None) -> Resources[R]:
         """Return access to all objects of a kind: get, list, watch, create, apply, patch, delete.
 
         `namespace` replaces the client's. `ALL_NAMESPACES` lists and watches all namespaces.
         """
         return Resources(self._core.resources(kind, namespace=namespace))
 
-    def informer(
+    def informer[R: Resource](
         self,
         kind: type[R],
         *,

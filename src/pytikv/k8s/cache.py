@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -16,14 +16,13 @@ from pytikv.k8s.resource import Resource
 
 logger: Final = logging.getLogger("pytikv")
 
-R = TypeVar("R", bound=Resource)
 Key = tuple[str, str]
 """Namespace and name."""
-Index = Callable[[R], Iterable[str]]
+type Index[R: Resource] = Callable[[R], Iterable[str]]
 """A function that returns the values under which `by_index` finds an object."""
 
 
-class Change(NamedTuple, Generic[R]):
+class Change[R: Resource](NamedTuple):
     """A change of one object. `old` is None if the object is new, `new` is None if the object was deleted.
 
     If an object changes several times before the handler is called, the handler gets one change.
@@ -63,7 +62,7 @@ def read_head(data: msgspec.Raw) -> Head:
     return _OBJECTS.decode(data).metadata
 
 
-class Cache(Generic[R]):
+class Cache[R: Resource]:
     """The objects of one kind."""
 
     def __init__(self, kind: type[R], indexes: Mapping[str, Index[R]]) -> None:

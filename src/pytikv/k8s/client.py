@@ -6,7 +6,7 @@ import contextlib
 import logging
 import os
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, Literal, Self, TypeVar
+from typing import Any, Final, Literal, Self
 
 import msgspec
 
@@ -43,7 +43,6 @@ from pytikv.rt.clock import monotonic
 
 logger: Final = logging.getLogger("pytikv")
 
-R = TypeVar("R", bound=Resource)
 
 _RETRY_S: Final = 1.0
 _AFTER_CHANGE_S: Final = 0.25
@@ -104,14 +103,14 @@ class AsyncOperatorClient:
         """Close the connections."""
         await self._http.close()
 
-    def resources(self, kind: type[R], *, namespace: str | None = None) -> AsyncResources[R]:
+    def resources[R: Resource](self, kind: type[R], *, namespace: str | None = None) -> AsyncResources[R]:
         """Return access to all objects of a kind: get, list, watch, create, apply, patch, delete.
 
         `namespace` replaces the client's. `ALL_NAMESPACES` lists and watches all namespaces.
         """
         return AsyncResources(self._http, kind, namespace or self.namespace, self._timeout)
 
-    def informer(
+    def informer[R: Resource](
         self,
         kind: type[R],
         *,

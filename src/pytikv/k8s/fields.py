@@ -8,14 +8,11 @@ checks. Setting None removes the field.
 from __future__ import annotations
 
 from collections.abc import Mapping, MutableMapping
-from typing import Any, Generic, Self, TypeVar, get_origin, overload
+from typing import Any, Self, get_origin, overload
 
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.settings.documents import LimitExceeded, parse_toml, to_toml
 from pytikv.settings.kinds import relatives
-
-T = TypeVar("T")
-V = TypeVar("V", bound="View")
 
 
 class View:
@@ -45,7 +42,7 @@ class View:
         return f"{type(self).__name__}({self.raw!r})"
 
 
-class _Attribute(Generic[T]):
+class _Attribute[T]:
     """A field that reads as `T`."""
 
     def __init__(self, json_name: str = "") -> None:
@@ -74,7 +71,7 @@ class _Attribute(Generic[T]):
             view.raw[self.name] = value
 
 
-class Field(_Attribute[T | None]):
+class Field[T](_Attribute[T | None]):
     """A plain value: text, number, boolean, or a JSON object or list."""
 
     def __init__(self, kind: type[T], json_name: str = "") -> None:
@@ -92,7 +89,7 @@ class Field(_Attribute[T | None]):
         self._put(view, value)
 
 
-class _ViewAttribute(_Attribute[T], Generic[T, V]):
+class _ViewAttribute[T, V: View](_Attribute[T]):
     """Base class of the descriptors whose values are views."""
 
     def __init__(self, kind: type[V], json_name: str = "") -> None:
@@ -100,7 +97,7 @@ class _ViewAttribute(_Attribute[T], Generic[T, V]):
         self._kind = kind
 
 
-class Part(_ViewAttribute[V, V]):
+class Part[V: View](_ViewAttribute[V, V]):
     """A nested object, viewed as `V`. A missing one reads as an empty view, and is created when a field is set."""
 
     def _read(self, view: View) -> V:
@@ -125,7 +122,7 @@ class _LazyObject(dict[str, Any]):
             parent[name] = self
 
 
-class Many(_ViewAttribute[list[V], V]):
+class Many[V: View](_ViewAttribute[list[V], V]):
     """A list of objects."""
 
     def _read(self, view: View) -> list[V]:
@@ -135,7 +132,7 @@ class Many(_ViewAttribute[list[V], V]):
         self._put(view, None if value is None else [_raw(view, self.name, self._kind, one) for one in value])
 
 
-class Named(_ViewAttribute[dict[str, V], V]):
+class Named[V: View](_ViewAttribute[dict[str, V], V]):
     """Objects by name."""
 
     def _read(self, view: View) -> dict[str, V]:

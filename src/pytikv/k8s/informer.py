@@ -16,7 +16,7 @@ import logging
 import random
 import threading
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from typing import Any, Final, Generic, Self, TypeVar
+from typing import Any, Final, Self
 
 from pytikv.errors import ConfigError, DeadlineExceeded, InvalidArgument, TikvError
 from pytikv.k8s.cache import Cache, Change, Index, read_head
@@ -29,8 +29,7 @@ from pytikv.rt.clock import monotonic
 
 logger: Final = logging.getLogger("pytikv")
 
-R = TypeVar("R", bound=Resource)
-Handler = Callable[[Change[R]], Any]
+type Handler[R: Resource] = Callable[[Change[R]], Any]
 
 # A silent connection is noticed only when the server fails to end the watch in time, so watches are short.
 _WATCH_S: Final = (20.0, 30.0)
@@ -39,7 +38,7 @@ _PAUSE_CAP_S: Final = 30.0
 _HOPELESS: Final = (Forbidden, ConfigError)
 
 
-class _Reading(abc.ABC, Generic[R]):
+class _Reading[R: Resource](abc.ABC):
     """The read methods of both informers.
 
     They never answer from an incomplete copy. Before the first list has arrived, a blocking informer waits like
@@ -82,7 +81,7 @@ class _Reading(abc.ABC, Generic[R]):
         return len(self._complete())
 
 
-class AsyncInformer(_Reading[R]):
+class AsyncInformer[R: Resource](_Reading[R]):
     """A copy of the objects of one kind. Create it with `AsyncOperatorClient.informer` and use it in `async with`."""
 
     def __init__(
@@ -220,7 +219,7 @@ class AsyncInformer(_Reading[R]):
             self._settled.set()
 
 
-class Informer(_Reading[R]):
+class Informer[R: Resource](_Reading[R]):
     """An informer with its own thread. Create it with `OperatorClient.informer` and use it in `with`."""
 
     def __init__(
@@ -279,7 +278,7 @@ class Informer(_Reading[R]):
         self._thread.call(self._core.add_handler, lambda change: asyncio.to_thread(_call, handler, change))
 
 
-def _call(handler: Handler[R], change: Change[R]) -> None:
+def _call[R: Resource](handler: Handler[R], change: Change[R]) -> None:
     # The error is logged in the thread, because a future cannot carry a StopIteration.
     try:
         handler(change)

@@ -14,7 +14,7 @@ import os
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import quote, urlsplit
 
 import msgspec
@@ -29,8 +29,6 @@ logger: Final = logging.getLogger("pytikv")
 SERVICE_ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 _DEFAULT: Final = "~/.kube/config"
 _LOGIN_EXTENSION: Final = "client.authentication.k8s.io/exec"
-
-T = TypeVar("T")
 
 
 class Access(msgspec.Struct, frozen=True, kw_only=True):
@@ -219,7 +217,7 @@ def _read(path: Path) -> str:
         raise ConfigError(f"cannot read {path}: {getattr(error, 'strerror', None) or error}") from None
 
 
-def _pick(table: Mapping[str, T], name: str, what: str, where: str) -> T:
+def _pick[T](table: Mapping[str, T], name: str, what: str, where: str) -> T:
     if name not in table:
         raise ConfigError(f"{where} has no {what} {name!r}{relatives(name, table) or _known(table)}")
     return table[name]

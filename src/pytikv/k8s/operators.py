@@ -7,7 +7,7 @@ import logging
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
-from typing import Any, ClassVar, Final, Literal, Protocol, TypeVar
+from typing import Any, ClassVar, Final, Literal, Protocol
 
 from pytikv.errors import InvalidArgument, Outcome, TikvError, UnsupportedByServer
 from pytikv.k8s.configs import setting
@@ -19,14 +19,13 @@ from pytikv.k8s.state import ClusterState, judge_groups, judge_tidb_cluster
 from pytikv.k8s.v1 import PdSpec, TidbCluster, TidbClusterSpec, TikvSpec
 from pytikv.k8s.v2 import GROUP_KINDS, Cluster, Group, PDGroup, TiKVGroup
 
-R = TypeVar("R", bound=Resource)
 Generation = Literal["v1", "v2"]
 
 
 class _Resources(Protocol):
     """The signature of `AsyncOperatorClient.resources`."""
 
-    def __call__(self, kind: type[R], *, namespace: str | None = None) -> AsyncResources[R]: ...
+    def __call__[R: Resource](self, kind: type[R], *, namespace: str | None = None) -> AsyncResources[R]: ...
 
 
 class Operator(ABC):

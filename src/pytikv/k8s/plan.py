@@ -6,7 +6,7 @@ import dataclasses
 import json
 import re
 from collections.abc import Iterable, Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pytikv.errors import InvalidArgument
 from pytikv.k8s.checks import check_quantity
@@ -24,7 +24,6 @@ _DEFAULT_REPLICAS: Final = 3  # PD's replication.max-replicas
 _IDENTITY: Final = ("apiVersion", "kind", "metadata.name", "metadata.namespace")
 _STORES: Final = {"TidbCluster": "spec.tikv", "TiKVGroup": "spec.template.spec"}
 
-R = TypeVar("R", bound=Resource)
 Settings = str | Mapping[str, Any] | None
 
 
@@ -66,7 +65,7 @@ def _as_dict(value: object) -> dict[Any, Any]:
     return dict(value)
 
 
-def overridden(resource: R, patch: object, plan: ClusterPlan) -> R:
+def overridden[R: Resource](resource: R, patch: object, plan: ClusterPlan) -> R:
     """Return a new object after a merge patch, which also merges configurations. Raises InvalidArgument."""
     if not isinstance(patch, Mapping):
         raise InvalidArgument(f"overrides for {resource.kind} must be a mapping, not {type(patch).__name__}")

@@ -22,7 +22,7 @@ import logging
 import socket
 import threading
 from collections.abc import AsyncGenerator, Coroutine, Sequence
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from httpx2 import Response, websockets
 
@@ -37,7 +37,6 @@ from pytikv.rt.forks import in_child
 
 logger: Final = logging.getLogger("pytikv")
 
-R = TypeVar("R", bound=Resource)
 
 _PROTOCOL: Final = "v4.channel.k8s.io"
 _TIMEOUT_S: Final = 10.0
@@ -198,7 +197,7 @@ class PortForwarder:
             raise ConnectionFailed(f"{what} in namespace {target.namespace} has no ready pod")
         return ready
 
-    def _resources(self, kind: type[R], namespace: str) -> AsyncResources[R]:
+    def _resources[R: Resource](self, kind: type[R], namespace: str) -> AsyncResources[R]:
         return AsyncResources(self._http, kind, namespace, _TIMEOUT_S)
 
 

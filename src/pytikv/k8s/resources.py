@@ -11,7 +11,7 @@ import contextlib
 import json
 import re
 from collections.abc import AsyncGenerator, Mapping
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
 import msgspec
@@ -35,12 +35,11 @@ _MERGE: Final = "application/merge-patch+json"
 _DRY_RUN: Final = {"dryRun": "All"}
 _OWNER: Final = re.compile(r'conflicts? with "([^"]*)"')
 
-R = TypeVar("R", bound=Resource)
 Selector = str | Mapping[str, str] | None
 """Labels or fields that objects must have: ``{"app": "shop"}``, or a Kubernetes selector as text."""
 
 
-class Event(NamedTuple, Generic[R]):
+class Event[R: Resource](NamedTuple):
     """A change: `type` is ADDED, MODIFIED or DELETED."""
 
     type: str
@@ -71,7 +70,7 @@ _EVENTS: Final = msgspec.json.Decoder(RawEvent)
 _OBJECTS: Final = msgspec.json.Decoder(dict[str, Any])
 
 
-class AsyncResources(Generic[R]):
+class AsyncResources[R: Resource]:
     """The objects of one kind in one namespace, or in all namespaces (`ALL_NAMESPACES`)."""
 
     def __init__(self, http: Http, kind: type[R], namespace: str, timeout: float) -> None:

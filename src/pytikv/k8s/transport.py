@@ -19,7 +19,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Generator, Mapping
 from contextlib import AbstractAsyncContextManager
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import httpx2
 import msgspec
@@ -31,7 +31,6 @@ from pytikv.k8s.kubeconfig import Access
 from pytikv.rt import aio_timers
 from pytikv.rt.clock import monotonic
 
-T = TypeVar("T")
 Stream = tuple[httpx2.Response, AsyncIterator[bytes]]
 
 _RETRY_S: Final = 1.0
@@ -133,7 +132,7 @@ class Http(ABC):
     async def close(self) -> None: ...
 
 
-def drive(coroutine: Coroutine[Any, Any, T]) -> T:
+def drive[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine that uses `BlockingHttp` to its end."""
     try:
         coroutine.send(None)
@@ -196,7 +195,7 @@ def refusal(access: Access, response: httpx2.Response, body: bytes) -> TikvError
     return api_error(status, response.status_code, f"{access.server} ({access.source})", is_write=is_write)
 
 
-def read(access: Access, decode: Callable[[bytes | msgspec.Raw], T], data: bytes | msgspec.Raw) -> T:
+def read[T](access: Access, decode: Callable[[bytes | msgspec.Raw], T], data: bytes | msgspec.Raw) -> T:
     """Decode a response. Raises ServerError if it does not come from the Kubernetes API."""
     try:
         return decode(data)

@@ -49,7 +49,7 @@ import os
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Iterator, Mapping
 from concurrent.futures import Executor
 from pathlib import Path
-from typing import Any, Final, NamedTuple, Protocol, TypeVar, overload
+from typing import Any, Final, NamedTuple, Protocol, overload
 
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.blocking.client import TransactionClient
@@ -80,7 +80,6 @@ from pytikv.model.transfer.load.part_stream import CheckpointedStream, PartSourc
 
 __all__ = ["LoadReport", "Refused", "load"]
 
-R = TypeVar("R")
 
 WAVE_BYTES: Final = 192 << 10  # on a cluster, two transactions for each of the eight that run at once
 CONCURRENCY: Final = 8
@@ -94,7 +93,7 @@ class ArrowStream(Protocol):
 
 
 @overload  # generated
-def load(
+def load[R](
     db: TransactionClient,
     table: Table[R],
     rows: Iterable[R] | Iterable[Mapping[str, Any]] | ArrowStream | str | Path,
@@ -124,7 +123,7 @@ def load(
     rate: float | None = None,
 ) -> LoadReport: ...
 @overload
-def load(
+def load[R](
     db: AsyncTransactionClient,
     table: Table[R],
     rows: Iterable[R] | Iterable[Mapping[str, Any]] | ArrowStream | str | Path,

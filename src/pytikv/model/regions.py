@@ -17,7 +17,7 @@ from __future__ import annotations
 import dataclasses
 import itertools
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -33,8 +33,6 @@ from pytikv.model.storage.layout import Span
 from pytikv.model.table import Table
 
 __all__ = ["TablePart", "arrow_part", "part_pages", "part_plan", "regions", "scan_part", "table_parts"]
-
-R = TypeVar("R")
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -82,14 +80,14 @@ async def table_parts(db: AsyncTransactionClient, table: Table[Any], ts: int | N
 
 
 @overload  # generated
-def scan_part(
+def scan_part[R](
     db: TransactionClient, table: Table[R], part: TablePart, *, where: Callable[[R], bool] | None = None
 ) -> Iterator[R]: ...
 @overload
-def scan_part(
+def scan_part[R](
     db: AsyncTransactionClient, table: Table[R], part: TablePart, *, where: Callable[[R], bool] | None = None
 ) -> AsyncIterator[R]: ...
-def scan_part(
+def scan_part[R](
     db: Any, table: Table[R], part: TablePart, *, where: Callable[[R], bool] | None = None
 ) -> Iterator[R] | AsyncIterator[R]:
     """Iterate over the rows of a part, as of its timestamp. They are fetched in pages.
@@ -103,7 +101,7 @@ def scan_part(
 
 
 @overload  # generated
-def arrow_part(
+def arrow_part[R](
     db: TransactionClient,
     table: Table[R],
     part: TablePart,
@@ -113,7 +111,7 @@ def arrow_part(
     where: Callable[[R], bool] | None = None,
 ) -> ArrowRows: ...
 @overload
-def arrow_part(
+def arrow_part[R](
     db: AsyncTransactionClient,
     table: Table[R],
     part: TablePart,
@@ -122,7 +120,7 @@ def arrow_part(
     types: Mapping[str, Any] | None = None,
     where: Callable[[R], bool] | None = None,
 ) -> AsyncArrowRows: ...
-def arrow_part(
+def arrow_part[R](
     db: Any,
     table: Table[R],
     part: TablePart,
@@ -136,7 +134,7 @@ def arrow_part(
     return arrow_rows(db.snapshot(part.ts), table.rows, part_plan(table, part), query, types)
 
 
-def part_pages(
+def part_pages[R](
     db: AsyncTransactionClient, table: Table[R], part: TablePart, where: Callable[[R], bool] | None = None
 ) -> RowPages[R]:
     """Return the pages of a part's rows. Raises InvalidArgument."""

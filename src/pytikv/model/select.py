@@ -14,7 +14,7 @@ from __future__ import annotations
 import operator
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
 from concurrent.futures import Executor
-from typing import TYPE_CHECKING, Any, Generic, NoReturn, Protocol, Self, TypeVar, TypeVarTuple, overload
+from typing import TYPE_CHECKING, Any, NoReturn, Protocol, Self, overload
 
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.blocking.client import Snapshot, TransactionClient
@@ -31,7 +31,7 @@ from pytikv.model.queries.language.arguments import (
     functions_of,
     with_conditions,
 )
-from pytikv.model.queries.language.columns import Column, V_co, name_of
+from pytikv.model.queries.language.columns import Column, name_of
 from pytikv.model.queries.language.conditions import Condition, spelled
 from pytikv.model.queries.language.query import ALL_ROWS, Query, pieces_of_query
 from pytikv.model.queries.language.subqueries import Row, Subquery
@@ -61,22 +61,19 @@ if TYPE_CHECKING:
 
 __all__ = ["Select"]
 
-T = TypeVar("T")
-P = TypeVar("P")
-Ts = TypeVarTuple("Ts")
 
-BackfillFunction = Callable[[T], Mapping[str, object] | None]
+type BackfillFunction[T] = Callable[[T], Mapping[str, object] | None]
 
 
 class _Table(Protocol):
     queries: Queries[Any]
 
 
-class TableOf(Protocol[P]):
+class TableOf[P](Protocol):
     def select(self) -> Select[P]: ...
 
 
-class Select(Subquery, Generic[T]):
+class Select[T](Subquery):
     """A query of one table, made by `Table.select`. It is immutable, so threads and tasks may share it.
 
     Options such as `where` and `limit` return a new query, and may come in any order. Terminal methods such as `all`
@@ -201,7 +198,7 @@ class Select(Subquery, Generic[T]):
         names = checked_fields(self._queries.rows.records, fields)
         return self._with_results(self._query._replace(fields=names), None)
 
-    def values(self, field: str | Column[V_co, Any]) -> Select[V_co]:
+    def values[V = Any](self, field: str | Column[V, Any]) -> Select[V]:
         """Return the value of one field for each row. Such a query can be the argument of `in_`."""
         self._refuse_relatives("values")
         check_choice(self._queries.types, "values", (field,), takes_properties=False)
@@ -235,11 +232,11 @@ class Select(Subquery, Generic[T]):
     # --- related rows -------------------------------------------------------------------------------------------------
 
     @overload
-    def with_related(
+    def with_related[*Ts, P](
         self: Select[tuple[*Ts]], parent: TableOf[P] | Select[P], *, via: Via = None
     ) -> Select[tuple[*Ts, P | None]]: ...
     @overload
-    def with_related(self, parent: TableOf[P] | Select[P], *, via: Via = None) -> Select[tuple[T, P | None]]: ...
+    def with_related[P](self, parent: TableOf[P] | Select[P], *, via: Via = None) -> Select[tuple[T, P | None]]: ...
     def with_related(self, parent: object, *, via: Via = None) -> Select[Any]:
         """Return each row in a tuple with the row that it refers to, or with None. A further call extends the tuple.
 
@@ -252,11 +249,11 @@ class Select(Subquery, Generic[T]):
         return self._with_relative(parent_of(self._relations, source, via))
 
     @overload
-    def with_children(
+    def with_children[*Ts, P](
         self: Select[tuple[*Ts]], children: TableOf[P] | Select[P], *, via: Via = None
     ) -> Select[tuple[*Ts, list[P]]]: ...
     @overload
-    def with_children(self, children: TableOf[P] | Select[P], *, via: Via = None) -> Select[tuple[T, list[P]]]: ...
+    def with_children[P](self, children: TableOf[P] | Select[P], *, via: Via = None) -> Select[tuple[T, list[P]]]: ...
     def with_children(self, children: object, *, via: Via = None) -> Select[Any]:
         """Return each row in a tuple with a list of the rows that refer to it. A further call extends the tuple.
 

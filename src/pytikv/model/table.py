@@ -27,7 +27,7 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, overload
 
 from pytikv.calls.iterators import take_all
 from pytikv.client.txn.blocking.client import Transaction, TransactionClient
@@ -93,10 +93,8 @@ if TYPE_CHECKING:
 
 __all__ = ["AsyncReader", "BlockingReader", "Page", "ReflectedTable", "Table"]
 
-R = TypeVar("R")
-F = TypeVar("F")
 
-IndexSpec: TypeAlias = KeySpec | Index | Column | tuple[FieldSpec | Column, ...]
+type IndexSpec = KeySpec | Index | Column | tuple[FieldSpec | Column, ...]
 
 PUT: Final = WriteNeeds("put", may_extend_expiry=True)
 _PUT_MANY: Final = WriteNeeds("put_many", may_extend_expiry=True, has_many_rows=True)
@@ -110,14 +108,14 @@ _DERIVED: Final = ("schema", "upgrades", "rows", "queries", "references", "_regi
 """The attributes that an unpickled table rebuilds from its declaration."""
 
 
-def _also_by_name(update: F) -> F:
+def _also_by_name[F](update: F) -> F:
     """Show the arguments of `update` to `help` and `inspect` as they can be given: by position or by name."""
     shown = inspect.signature(lambda self, txn, key, **changes: None)
     setattr(update, "__signature__", shown)  # noqa: B010 (type checkers do not know this attribute)
     return update
 
 
-class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
+class Table[R](TableUpdates[R], TableUpkeep[R], TakesFields):
     """A table of records of one class. It is immutable, and any number of threads and tasks may share it.
 
     A table can be pickled for other processes if its class and functions can. The pickle contains `secret`.

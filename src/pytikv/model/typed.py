@@ -12,7 +12,7 @@ in their repositories, so the names and type parameters here must stay.
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterable, Sequence
-from typing import Any, Generic, TypeAlias, TypeVar, overload
+from typing import Any, Generic, TypeVar, overload
 
 from pytikv.client.txn.blocking.client import Transaction
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -37,19 +37,16 @@ __all__ = [
     "Writable",
 ]
 
-R = TypeVar("R")
-K = TypeVar("K")
-V = TypeVar("V")
 # `TypedColumn` says why the parameters of columns are covariant.
 V_co = TypeVar("V_co", covariant=True)
 A_co = TypeVar("A_co", covariant=True)
 E_co = TypeVar("E_co", covariant=True)
 
-Async: TypeAlias = Coroutine[Any, Any, V]
+type Async[V] = Coroutine[Any, Any, V]
 """The result of a method that got an asyncio client or transaction."""
-Change: TypeAlias = V | Column[V | None, Any] | Formula
+type Change[V] = V | Column[V | None, Any] | Formula
 """What `update` takes for a field."""
-Filter: TypeAlias = Condition | Callable[[R], object]
+type Filter[R] = Condition | Callable[[R], object]
 """A positional argument of `select`."""
 
 
@@ -65,13 +62,13 @@ class RecordColumn(TypedColumn[V_co, A_co]):
     __getattr__: None  # type: ignore[misc]  # this removes the method
 
 
-class CollectionColumn(TypedColumn[V_co, V_co], Generic[V_co, E_co]):
+class CollectionColumn(TypedColumn[V_co, V_co], Generic[V_co, E_co]):  # noqa: UP046  # its variance is declared
     """A column of lists or sets with elements of type `E_co`, or of dicts with such keys."""
 
     def contains(self, part: E_co) -> Condition: ...  # type: ignore[misc]  # it is covariant on purpose
 
 
-class TypedTable(Table[R], Generic[R, K]):
+class TypedTable[R, K](Table[R]):
     """A table whose keys have the type `K`."""
 
     @overload  # generated

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Coroutine
 from concurrent.futures import Executor
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Unpack, overload
 
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -28,10 +28,8 @@ if TYPE_CHECKING:
     from pytikv.model.upkeep.checks import CheckReport
     from pytikv.model.watch.changes import RecordChange, WatchOptions
 
-R = TypeVar("R")
 
-
-class TableUpkeep(Generic[R]):
+class TableUpkeep[R]:
     """The part of `Table` that maintains its rows and indexes."""
 
     rows: Rows[R]

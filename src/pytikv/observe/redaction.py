@@ -16,12 +16,10 @@ import codecs
 import logging
 import re
 import traceback
-from typing import Final, TypeVar
+from typing import Final
 
 from pytikv.errors import Outcome, TikvError
 from pytikv.observe.key_owners import owner_of, shown_owner
-
-E = TypeVar("E", bound=TikvError)
 
 LOGGERS: Final = (
     "pytikv",
@@ -105,14 +103,14 @@ def quote_store(text: str) -> Quoting:
     return quoting(text, text if head == text else f"{head}...")
 
 
-def containing(error: E, part: Quoting) -> E:
+def containing[E: TikvError](error: E, part: Quoting) -> E:
     """Note that the text of `error` contains `part`, and return the error. Its `__cause__` needs no such note."""
     if part and part != part.redacted:
         error._redactions = (*error._redactions, (str(part), part.redacted))
     return error
 
 
-def free_of_values(error: E) -> E:
+def free_of_values[E: TikvError](error: E) -> E:
     """Let logs show the text of one error, although others of its class quote values. Return the error."""
     error._quotes_values = False
     return error

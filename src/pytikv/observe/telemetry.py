@@ -29,7 +29,7 @@ import logging
 from collections.abc import Callable, Coroutine, Sequence
 from contextvars import ContextVar
 from types import CoroutineType
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from pytikv._support.context_vars import reset_variable
 from pytikv._support.interrupts import pass_interrupt
@@ -37,8 +37,6 @@ from pytikv.calls.context import CallContext
 from pytikv.calls.current import current_ambient
 from pytikv.errors import TikvError, TransactionError
 from pytikv.rt.locks import mutex
-
-T = TypeVar("T")
 
 MAX_STEPS: Final = 256
 logger: Final = logging.getLogger("pytikv")
@@ -241,7 +239,7 @@ class Telemetry:
         ambient = current_ambient()
         return RunRecord(self, method, self._now(), _current.get(), None if ambient is None else ambient.context)
 
-    def run(
+    def run[T](
         self,
         method: str,
         coroutine: Coroutine[Any, Any, T],
@@ -257,7 +255,7 @@ class Telemetry:
             return coroutine  # type: ignore[return-value]  # a native coroutine
         return self._observe(method, coroutine, facts, failure_of)  # type: ignore[return-value]  # a native coroutine
 
-    def call(
+    def call[T](
         self, method: str, facts: dict[str, Any] | None, operation: Callable[..., Coroutine[Any, Any, T]], *args: Any
     ) -> CoroutineType[Any, Any, T]:
         """Like `run`, but `operation(*args)` creates the coroutine when the call starts.
@@ -269,7 +267,7 @@ class Telemetry:
             return operation(*args)  # type: ignore[return-value]  # a native coroutine
         return self._begin(method, facts, operation, args)  # type: ignore[return-value]  # a native coroutine
 
-    async def _begin(
+    async def _begin[T](
         self,
         method: str,
         facts: dict[str, Any] | None,
@@ -278,7 +276,7 @@ class Telemetry:
     ) -> T:
         return await self._observe(method, operation(*args), facts, None)
 
-    async def _observe(
+    async def _observe[T](
         self,
         method: str,
         coroutine: Coroutine[Any, Any, T],
@@ -348,7 +346,7 @@ def _on_fault(hook: Callable[..., None], error: Exception) -> None:
         logger.error("%s failed; further failures are not logged: %s", type(sink).__name__, error, exc_info=error)
 
 
-def as_step(
+def as_step[T](
     now: Callable[[], float],
     kind: str,
     name: str,
@@ -364,7 +362,7 @@ def as_step(
     return _timed(record, now, kind, name, coroutine, store, detail)  # type: ignore[return-value]  # a native coroutine
 
 
-async def _timed(
+async def _timed[T](
     record: CallRecord,
     now: Callable[[], float],
     kind: str,
@@ -383,7 +381,7 @@ async def _timed(
         record.step(kind, name, began, now(), status, store, detail)
 
 
-def behind(now: Callable[[], float], name: str, work: Callable[[], Coroutine[Any, Any, T]]) -> Callable[..., Any]:
+def behind[T](now: Callable[[], float], name: str, work: Callable[[], Coroutine[Any, Any, T]]) -> Callable[..., Any]:
     """Wrap `work`, which will outlive the current call, as a phase of that call.
 
     Without sinks, the argument is returned unchanged.

@@ -148,8 +148,7 @@ class Tracing(Sink):
     """The sink that creates spans. Created by `enable`. `close`, or leaving its `with` block, switches tracing off."""
 
     def __init__(self, tracer_provider: TracerProvider | None = None) -> None:
-        make = trace.get_tracer if tracer_provider is None else tracer_provider.get_tracer
-        self._tracer = make("pytikv", __version__, schema_url=_SCHEMA_URL)
+        self._tracer = trace.get_tracer("pytikv", __version__, tracer_provider, schema_url=_SCHEMA_URL)
         self._is_awake = False
 
     def close(self) -> None:

@@ -25,7 +25,7 @@ import weakref
 from collections.abc import Callable, Coroutine
 from concurrent import futures
 from functools import partial
-from typing import Any, Final, NoReturn, TypeVar, cast
+from typing import Any, Final, NoReturn, cast
 
 from pytikv.codec.address import join_address
 from pytikv.errors import ClientClosed, InvalidArgument
@@ -38,8 +38,6 @@ from pytikv.rt.interface import Extend, Future, Runtime, SharedFutureLike, Strea
 from pytikv.rt.names import connect_to_name
 from pytikv.rt.sockets import reset_on_close
 from pytikv.rt.tls import TlsContext
-
-T = TypeVar("T")
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -177,7 +175,7 @@ class AioRuntime(WithoutLeases):
     def _call_soon_first(self, callback: Callable[[], None]) -> object:
         return self._loop.call_soon(callback)
 
-    async def wait(
+    async def wait[T](
         self, awaitable: Future[T] | SharedFutureLike[T], deadline: float | None, source: object = None
     ) -> T:
         """See `Runtime.wait`. Cancelling the waiter also cancels a future of this loop."""
@@ -187,13 +185,13 @@ class AioRuntime(WithoutLeases):
             if isinstance(awaitable, asyncio.Future):
                 if deadline is None:
                     return cast("T", await awaitable)
-                return await self._wait_until(awaitable, deadline)
+                return await self._wait_until(cast("asyncio.Future[T]", awaitable), deadline)
             return await self._wait_shared(cast("SharedFutureLike[T]", awaitable), deadline)
         except RuntimeError:
             self.check_loop()
             raise
 
-    async def _wait_until(self, future: asyncio.Future[T], deadline: float) -> T:
+    async def _wait_until[T](self, future: asyncio.Future[T], deadline: float) -> T:
         waiter: asyncio.Future[None] = self._loop.create_future()
 
         def end_wait(_: object = None) -> None:
@@ -210,7 +208,7 @@ class AioRuntime(WithoutLeases):
             return future.result()
         raise TimeoutError
 
-    async def _wait_shared(self, shared: SharedFutureLike[T], deadline: float | None) -> T:
+    async def _wait_shared[T](self, shared: SharedFutureLike[T], deadline: float | None) -> T:
         loop = self._loop
         waiter: asyncio.Future[None] = loop.create_future()
 
@@ -245,7 +243,7 @@ class AioRuntime(WithoutLeases):
         finally:
             timer.cancel()
 
-    async def gather(self, *coroutines: Coroutine[Any, Any, T]) -> list[T]:
+    async def gather[T](self, *coroutines: Coroutine[Any, Any, T]) -> list[T]:
         loop = self._loop
         tasks = [loop.create_task(coroutine) for coroutine in coroutines]
         ended: list[asyncio.Task[T]] = []  # in the order in which they ended
@@ -285,7 +283,7 @@ class AioRuntime(WithoutLeases):
                 outer = outer or error
         return outer
 
-    async def with_deadline(self, coroutine: Coroutine[Any, Any, T], deadline: float, extend: Extend = None) -> T:
+    async def with_deadline[T](self, coroutine: Coroutine[Any, Any, T], deadline: float, extend: Extend = None) -> T:
         limit = _Limit(self, deadline, extend)
         try:
             return await coroutine
@@ -313,7 +311,7 @@ class AioRuntime(WithoutLeases):
     def call_at(self, when: float, callback: Callable[[], None]) -> AioTimer:
         return AioTimer(self._loop, self.alarms, max(0.0, when - self.now()), callback)
 
-    async def run_blocking(self, function: Callable[..., T], *args: Any) -> T:
+    async def run_blocking[T](self, function: Callable[..., T], *args: Any) -> T:
         work: Callable[[], Any] = partial(contextvars.copy_context().run, function, *args)
         started: asyncio.Future[T] | None = self._submit(work)
         if started is not None:
@@ -322,7 +320,7 @@ class AioRuntime(WithoutLeases):
         await asyncio.sleep(0)
         return cast("T", work())
 
-    def _submit(self, work: Callable[[], T]) -> asyncio.Future[T] | None:
+    def _submit[T](self, work: Callable[[], T]) -> asyncio.Future[T] | None:
         """Start `work` in another thread. Return None if Python refuses that because the main thread has ended."""
         try:
             if self._executor is None:

@@ -33,7 +33,7 @@ import threading
 import weakref
 from collections.abc import Callable, Coroutine
 from contextvars import Context, copy_context
-from typing import Any, Final, NoReturn, TypeVar, cast
+from typing import Any, Final, NoReturn, cast
 
 from pytikv.errors import ClientClosed, InvalidArgument, TikvError
 from pytikv.introspection.frames import clear_own_frames, is_interrupt, may_be_sent
@@ -86,7 +86,6 @@ class WorkerExit:
 
 # --- caller -----------------------------------------------------------------------------------------------------------
 
-T = TypeVar("T")
 
 _GRACE_S: Final = 1.0
 _RECHECK_AFTER_S: Final = 0.1
@@ -109,7 +108,7 @@ class CallLoop(SocketLoop):
     def task_ended(self, task: LoopTask[Any]) -> None:
         self._children.pop(task, None)
 
-    def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run `coroutine` until it ends."""
         root = self.root = self.current = self._root
         try:
@@ -279,7 +278,7 @@ class CallerRuntime:
         if is_needed():
             self.run = self._run_and_rest  # type: ignore[method-assign]  # other programs must not pay for a check
 
-    def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run `coroutine` in this thread and return its value or raise its error.
 
         Raises ClientClosed after `close` or in a forked child, InvalidArgument inside another `run` of this thread.
@@ -310,7 +309,7 @@ class CallerRuntime:
                 clear_own_frames(error)
             raise
 
-    def _run_and_rest(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def _run_and_rest[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         notice_fork()
         with self._rest.interrupted():
             return CallerRuntime.run(self, coroutine)
@@ -341,7 +340,9 @@ class CallerRuntime:
             raise RuntimeError("only allowed inside CallerRuntime.run")
         return loop
 
-    async def wait(self, awaitable: Future[T] | SharedFutureLike[T], deadline: float | None, source: Any = None) -> T:
+    async def wait[T](
+        self, awaitable: Future[T] | SharedFutureLike[T], deadline: float | None, source: Any = None
+    ) -> T:
         if isinstance(awaitable, LoopFuture):
             awaitable.deadline = deadline
             if source is not None and deadline is not None:
@@ -370,10 +371,10 @@ class CallerRuntime:
         finally:
             timer.cancel()
 
-    async def gather(self, *coroutines: Coroutine[Any, Any, T]) -> list[T]:
+    async def gather[T](self, *coroutines: Coroutine[Any, Any, T]) -> list[T]:
         return await gather(self._loop(), coroutines)
 
-    async def with_deadline(self, coroutine: Coroutine[Any, Any, T], deadline: float, extend: Extend = None) -> T:
+    async def with_deadline[T](self, coroutine: Coroutine[Any, Any, T], deadline: float, extend: Extend = None) -> T:
         return await with_deadline(self._loop(), coroutine, deadline, extend)
 
     def spawn(self, coroutine: Coroutine[Any, Any, Any], *, name: str) -> BackgroundTask:
@@ -394,7 +395,7 @@ class CallerRuntime:
     def call_at(self, when: float, callback: Callable[[], None]) -> LoopTimer:
         return self._loop().call_at(when, callback)
 
-    async def run_blocking(self, function: Callable[..., T], *args: Any) -> T:
+    async def run_blocking[T](self, function: Callable[..., T], *args: Any) -> T:
         """See `Runtime.run_blocking`: calls the function directly."""
         return function(*args)
 

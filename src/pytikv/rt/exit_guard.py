@@ -11,19 +11,17 @@ import atexit
 import threading
 import time
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from pytikv.rt.clock import monotonic
 from pytikv.rt.forks import in_every_child, notice_fork
-
-T = TypeVar("T")
 
 _LONGEST_WAIT_S: Final = 10.0
 _running: Final[list[None]] = []  # one entry for each call; append and pop are atomic, and cheaper than a lock
 _exiting: int | None = None  # the thread that runs the exit handlers; it may still close databases
 
 
-def guarded(function: Callable[..., T], *args: object) -> T:
+def guarded[T](function: Callable[..., T], *args: object) -> T:
     """Return `function(*args)`. Raises SystemExit in other threads while the program exits. Do not nest."""
     _running.append(None)
     try:

@@ -24,13 +24,11 @@ import threading
 import time
 import weakref
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pytikv._support.interrupts import pass_interrupt
 from pytikv.introspection import unfinished_imports
 from pytikv.rt.clock import monotonic
-
-T = TypeVar("T")
 
 FORKED: Final = (
     "this process was forked, and this object was created before the fork, so it belongs to the parent process: "
@@ -89,7 +87,7 @@ _locks: Final[dict[int, threading.RLock]] = {}
 _acting: Final[set[int]] = set()
 
 
-def in_child(owner: T, action: Callable[[T], object], *, first: bool = False) -> None:
+def in_child[T](owner: T, action: Callable[[T], object], *, first: bool = False) -> None:
     """Call `action(owner)` in the child of every later fork, as long as `owner` exists.
 
     The action must not wait, send, or refer to `owner` itself. Actions with `first` run before all others.

@@ -21,19 +21,15 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Coroutine, Generator
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from pytikv.rt.tls import TlsContext
-
-T = TypeVar("T")
-T_co = TypeVar("T_co", covariant=True)
-
 
 Extend = Callable[[], float | None] | None
 """See `Runtime.with_deadline`."""
 
 
-class Future(Protocol[T]):
+class Future[T](Protocol):
     """A value that will be available later, within one loop, such as `asyncio.Future`. Await it only once."""
 
     def done(self) -> bool:
@@ -65,7 +61,7 @@ def wake(waiter: Future[None] | None) -> None:
         waiter.set_result(None)
 
 
-class Task(Protocol[T_co]):
+class Task[T](Protocol):
     """A running coroutine, created by `Runtime.spawn`."""
 
     def done(self) -> bool:
@@ -184,7 +180,7 @@ class Runtime(Protocol):
         """Return a new future of the current loop."""
         ...
 
-    async def wait(
+    async def wait[T](
         self, awaitable: Future[T] | SharedFutureLike[T], deadline: float | None, source: Transport | None = None
     ) -> T:
         """Wait for a future of this loop or for a `SharedFuture`.
@@ -208,11 +204,11 @@ class Runtime(Protocol):
         """Wait for `seconds`; 0 lets other tasks run."""
         ...
 
-    async def gather(self, *coroutines: Coroutine[Any, Any, T]) -> list[T]:
+    async def gather[T](self, *coroutines: Coroutine[Any, Any, T]) -> list[T]:
         """Run coroutines concurrently; return results in order. The first error cancels the others and is raised."""
         ...
 
-    async def with_deadline(self, coroutine: Coroutine[Any, Any, T], deadline: float, extend: Extend = None) -> T:
+    async def with_deadline[T](self, coroutine: Coroutine[Any, Any, T], deadline: float, extend: Extend = None) -> T:
         """Run `coroutine`; cancel it at `deadline` and raise TimeoutError, when `now()` has reached `deadline`.
 
         `extend` is called at the deadline. If it returns a time, that is the new deadline.
@@ -247,7 +243,7 @@ class Runtime(Protocol):
         """
         ...
 
-    async def run_blocking(self, function: Callable[..., T], *args: Any) -> T:
+    async def run_blocking[T](self, function: Callable[..., T], *args: Any) -> T:
         """Run a blocking function in another thread.
 
         The function runs in the calling thread in `rt.caller`, and in `rt.aio` after the main thread has ended.
@@ -337,14 +333,14 @@ class WithoutLeases:
         raise NotImplementedError("only the blocking runtime supports at_call_end")
 
 
-class SharedFutureLike(Protocol[T_co]):
+class SharedFutureLike[T](Protocol):
     """A value that any thread and any loop may wait for. Implemented by `rt.shared.SharedFuture`."""
 
     def done(self) -> bool:
         """Return whether the future has a value or an error."""
         ...
 
-    def result(self) -> T_co:
+    def result(self) -> T:
         """Return the value or raise the error."""
         ...
 

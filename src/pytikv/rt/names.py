@@ -16,14 +16,13 @@ from __future__ import annotations
 import socket
 import threading
 from collections.abc import Callable, Coroutine
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pytikv._support.interrupts import pass_interrupt
 from pytikv.rt.clock import monotonic
 from pytikv.rt.forks import in_every_child
 from pytikv.rt.shared import SharedFuture
 
-T = TypeVar("T")
 Found = list[tuple[Any, ...]]
 Lookup = SharedFuture[Found | OSError]
 Wait = Callable[[Lookup, float], Coroutine[Any, Any, Found | OSError]]
@@ -35,7 +34,7 @@ _running: Final[dict[tuple[str, int], Lookup]] = {}
 _known: Final[dict[tuple[str, int], Found]] = {}
 
 
-async def connect_to_name(
+async def connect_to_name[T](
     host: str, port: int, deadline: float, wait: Wait, connect: Callable[[int, Any, float], Coroutine[Any, Any, T]]
 ) -> T:
     """Return the result of `connect(family, address, deadline)` for the first address of `host` that connects.

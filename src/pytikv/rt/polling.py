@@ -18,7 +18,7 @@ import logging
 import socket
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from pytikv._support.interrupts import pass_interrupt
 from pytikv.errors import ClientClosed
@@ -29,8 +29,6 @@ from pytikv.rt.readiness import READ, READABLE, WRITABLE, WRITE, Poller, Waker, 
 from pytikv.rt.sockets import DIRECT_FROM_S, SocketTransport
 from pytikv.rt.tasks import Loop, LoopFuture
 from pytikv.rt.waits import wait_shared
-
-T = TypeVar("T")
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -205,7 +203,7 @@ class SocketLoop(Loop):
             self.waker = None
         self._stale = True
 
-    async def wait_outside(self, shared: SharedFutureLike[T], deadline: float | None) -> T:
+    async def wait_outside[T](self, shared: SharedFutureLike[T], deadline: float | None) -> T:
         """Wait for a future that another thread completes."""
         self.begin_outside_wait()
         try:

@@ -28,7 +28,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Hashable
 from contextvars import ContextVar
 from functools import partial
 from operator import itemgetter
-from typing import Any, Final, Generic, TypeVar, cast
+from typing import Any, Final, cast
 
 from pytikv._support.interrupts import pass_interrupt
 from pytikv.errors import ClientClosed
@@ -36,16 +36,12 @@ from pytikv.rt.interface import Runtime
 from pytikv.rt.timers import LazyTimer
 from pytikv.rt.tracebacks import to_keep
 
-T = TypeVar("T")
-Item = TypeVar("Item")
-Result = TypeVar("Result")
-
 _PENDING: Final = 0
 _RESULT: Final = 1
 _ERROR: Final = 2
 
 
-class SharedFuture(Generic[T]):
+class SharedFuture[T]:
     """A value or error, set once by any thread. Wait for it with `Runtime.wait`."""
 
     __slots__ = ("_lock", "_state", "_value", "_wakers")
@@ -117,7 +113,7 @@ _ABANDONED: Final = object()
 """The result of a load whose leader was lost."""
 
 
-async def settle_with(future: SharedFuture[T], work: Callable[[], Awaitable[T]]) -> None:
+async def settle_with[T](future: SharedFuture[T], work: Callable[[], Awaitable[T]]) -> None:
     """Give `future` the result or error of `work`. For a spawned task, which the close of its client cancels."""
     try:
         future.set_result(await work())
@@ -133,7 +129,7 @@ may_stall: Final = ContextVar("pytikv_may_stall", default=False)
 _HANDOVER_S: Final = 1.0
 
 
-async def _in_background(rt: Runtime, work: Callable[[], Awaitable[T]], deadline: float) -> T:
+async def _in_background[T](rt: Runtime, work: Callable[[], Awaitable[T]], deadline: float) -> T:
     """Return the result of `work`, which ends at `deadline`."""
 
     async def run(result: SharedFuture[T]) -> None:
@@ -153,7 +149,7 @@ class SingleFlight:
         self._lock = threading.Lock()
         self._flights: dict[Hashable, SharedFuture[Any]] = {}
 
-    async def run(self, key: Hashable, factory: Callable[[], Coroutine[Any, Any, T]], deadline: float) -> T:
+    async def run[T](self, key: Hashable, factory: Callable[[], Coroutine[Any, Any, T]], deadline: float) -> T:
         """Return the result of `factory()`, or of a load for `key` that is already running.
 
         If that load's leader runs out of time or is cancelled, a follower runs its own factory. All other errors are
@@ -186,7 +182,7 @@ class SingleFlight:
             if value is not _ABANDONED:
                 return cast("T", value)
 
-    async def _lead(
+    async def _lead[T](
         self, key: Hashable, flight: SharedFuture[Any], factory: Callable[[], Coroutine[Any, Any, T]], deadline: float
     ) -> T:
         result: Any = _ABANDONED
@@ -220,14 +216,14 @@ _LEAD: Final = object()
 _UNCHOSEN: Final = object()
 """A placeholder for the leader of a busy combiner, who is chosen at the end of the loop's turn."""
 
-_Entry = tuple[Item, float, Any]
+type _Entry[Item] = tuple[Item, float, Any]
 """An item that waits, its deadline, and its *turn*: the future that gets its result or `_LEAD`."""
 
 _item_of: Final = itemgetter(0)
 _deadline_of: Final = itemgetter(1)
 
 
-class Combiner(Generic[Item, Result]):
+class Combiner[Item, Result]:
     """Combines items that callers submit at the same time into one `flush`, run by one of them."""
 
     def __init__(

@@ -21,11 +21,9 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Generator
 from contextvars import Context, copy_context
 from functools import partial
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from pytikv._support.interrupts import pass_interrupt
-
-T = TypeVar("T")
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -45,7 +43,7 @@ class InvalidState(RuntimeError):
     """A future was completed twice, or read before it was done."""
 
 
-class LoopFuture(Generic[T]):
+class LoopFuture[T]:
     """See `Future`. At most one task awaits it. `deadline` is when that task stops waiting (see `Runtime.wait`)."""
 
     __slots__ = ("_value", "_waiter", "deadline", "state")
@@ -124,7 +122,7 @@ class LoopTimer:
             callback()
 
 
-class LoopTask(Generic[T]):
+class LoopTask[T]:
     """A coroutine run by a loop. `scope` is any object that the loop's owner attaches; child tasks inherit it."""
 
     __slots__ = (
@@ -350,7 +348,7 @@ class Loop:
         heapq.heappush(self.timers, (when, self._sequence, timer))
         return timer
 
-    def task(self, coroutine: Coroutine[Any, Any, T], *, name: str, context: Context | None = None) -> LoopTask[T]:
+    def task[T](self, coroutine: Coroutine[Any, Any, T], *, name: str, context: Context | None = None) -> LoopTask[T]:
         """Start a coroutine, in a copy of the current context unless `context` is given."""
         scope = None if self.current is None else self.current.scope
         task = LoopTask(self, coroutine, name, copy_context() if context is None else context, scope)

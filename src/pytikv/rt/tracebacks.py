@@ -7,12 +7,9 @@ leads back to the exception, all of them, with pages and values, stay in memory 
 from __future__ import annotations
 
 import copy
-from typing import TypeVar
-
-E = TypeVar("E", bound=BaseException)
 
 
-def to_keep(error: E) -> E:
+def to_keep[E: BaseException](error: E) -> E:
     """Return a caught exception without its traceback and those of its causes, so that it can be kept as a value."""
     left: list[BaseException | None] = [error]
     while left:
@@ -23,7 +20,7 @@ def to_keep(error: E) -> E:
     return error
 
 
-def bare_copy(original: E) -> E:
+def bare_copy[E: BaseException](original: E) -> E:
     """Return a copy of an exception without its traceback, cause and context."""
     error = copy.copy(original)
     # Once Dask or another user of tblib is imported, `copy` preserves all three.
@@ -34,7 +31,7 @@ def bare_copy(original: E) -> E:
     return error
 
 
-def to_raise(kept: E) -> E:
+def to_raise[E: BaseException](kept: E) -> E:
     """Return a copy of a kept exception, which can be raised in a frame that references the original."""
     error = bare_copy(kept)
     error.__cause__ = kept.__cause__

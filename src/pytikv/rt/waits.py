@@ -12,13 +12,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from pytikv._support.interrupts import pass_interrupt
 from pytikv.rt.interface import Extend, SharedFutureLike, wake
 from pytikv.rt.tasks import Cancelled, Loop, LoopFuture, LoopTask
-
-T = TypeVar("T")
 
 
 class _Gather:
@@ -40,7 +38,7 @@ class _Gather:
             wake(self.future)
 
 
-async def gather(loop: Loop, coroutines: tuple[Coroutine[Any, Any, T], ...]) -> list[T]:
+async def gather[T](loop: Loop, coroutines: tuple[Coroutine[Any, Any, T], ...]) -> list[T]:
     """Implement `Runtime.gather` on a `Loop`."""
     state = _Gather(len(coroutines))
     tasks = [loop.task(coroutine, name="gather") for coroutine in coroutines]
@@ -76,7 +74,7 @@ async def gather(loop: Loop, coroutines: tuple[Coroutine[Any, Any, T], ...]) -> 
         del state, tasks, outer
 
 
-async def wait_shared(
+async def wait_shared[T](
     shared: SharedFutureLike[T], deadline: float | None, post: Callable[[Callable[[], None]], None]
 ) -> T:
     """Wait for a future that any thread may complete. `post` runs a callback in the loop of the waiting task."""
@@ -118,7 +116,7 @@ class _Limit:
             self.timer = self._loop.call_at(later, self._expire)
 
 
-async def with_deadline(loop: Loop, coroutine: Coroutine[Any, Any, T], deadline: float, extend: Extend) -> T:
+async def with_deadline[T](loop: Loop, coroutine: Coroutine[Any, Any, T], deadline: float, extend: Extend) -> T:
     """Implement `Runtime.with_deadline` on a `Loop`."""
     task = loop.current
     assert task is not None, "with_deadline must run inside a task of the same runtime"

@@ -23,7 +23,7 @@ import logging
 import re
 from collections.abc import Awaitable, Callable, Mapping
 from http import HTTPStatus
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import unquote_to_bytes
 
 from pytikv.rt.interface import Runtime, StreamProtocol, Timer, Transport
@@ -73,7 +73,6 @@ _log = logging.getLogger("pytikv.server")
 
 Handler = Callable[[HttpRequest], "HttpResponse | Awaitable[HttpResponse]"]
 PageHandler = Callable[[HttpRequest], HttpResponse]
-_Answer = TypeVar("_Answer")
 
 
 def json_response(value: Any, status: int = 200) -> HttpResponse:
@@ -137,7 +136,7 @@ def http2_pages(handler: PageHandler) -> Callable[[bytes], Page]:
     return page
 
 
-def _handle(handler: Callable[[HttpRequest], _Answer], request: HttpRequest) -> _Answer | HttpResponse:
+def _handle[Answer](handler: Callable[[HttpRequest], Answer], request: HttpRequest) -> Answer | HttpResponse:
     try:
         return handler(request)
     except Exception:

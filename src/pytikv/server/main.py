@@ -7,7 +7,7 @@ import json
 import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from pytikv.errors import TikvError
 from pytikv.rt.interface import Future, Runtime
@@ -21,13 +21,10 @@ class _Config(Protocol):
     def check(self) -> None: ...
 
 
-_C = TypeVar("_C", bound=_Config)
-
-
-class BaseServer(ABC, Generic[_C]):
+class BaseServer[C: _Config](ABC):
     """A server with an engine, ports and background work. It serves from `await start()` until `await stop()`."""
 
-    def __init__(self, rt: Runtime, config: _C, engine: Engine | None = None) -> None:
+    def __init__(self, rt: Runtime, config: C, engine: Engine | None = None) -> None:
         self.rt = rt
         self.config = config
         self.engine = engine
@@ -85,13 +82,10 @@ class BaseServer(ABC, Generic[_C]):
             await self.rt.run_blocking(engine.close)
 
 
-_S = TypeVar("_S", bound="BaseServer[Any]")
-
-
-def run_server(
+def run_server[S: BaseServer[Any]](
     command: str,
-    create: Callable[[Runtime, Callable[[], None]], _S],
-    address: Callable[[_S], str],
+    create: Callable[[Runtime, Callable[[], None]], S],
+    address: Callable[[S], str],
     *,
     as_json: bool = False,
 ) -> int:

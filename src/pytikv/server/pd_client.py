@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from google.protobuf.message import Message
 
@@ -23,7 +23,6 @@ from pytikv.wire.calls import ClientStream
 from pytikv.wire.channel import ClientChannel
 from pytikv.wire.errors import RpcError, Status
 
-R = TypeVar("R", bound=Message)
 CALL_ERRORS: Final = (RpcError, TikvError, OSError)
 """What a call to PD or to another store may raise. OSError includes TimeoutError."""
 _CALL_S: Final = 3.0
@@ -81,7 +80,7 @@ class PdClient:
         if self._channel is not None:
             self._channel.abort("the store is stopping")
 
-    async def _try(self, work: Callable[[ClientChannel], Awaitable[R]]) -> R:
+    async def _try[R: Message](self, work: Callable[[ClientChannel], Awaitable[R]]) -> R:
         tries = 0
         while True:
             tries += 1
@@ -96,7 +95,7 @@ class PdClient:
                     _log.info("waiting for PD at %s: %s", ", ".join(self._endpoints), error)
             await self._rt.sleep(_RETRY_S)
 
-    async def _unary(self, method: str, request: Message, response_type: type[R]) -> R:
+    async def _unary[R: Message](self, method: str, request: Message, response_type: type[R]) -> R:
         """Make a call. Raises RpcError, OSError and TimeoutError."""
         path = f"/pdpb.PD/{method}".encode()
         data = request.SerializeToString()
@@ -106,7 +105,7 @@ class PdClient:
 
         return await self._try(work)
 
-    async def _call(self, method: str, request: Any, response_type: type[R]) -> R:
+    async def _call[R: Message](self, method: str, request: Any, response_type: type[R]) -> R:
         """Make a call whose messages have headers. Also raises PdRefusal."""
         request.header.cluster_id = self.cluster_id
         response: Any = await self._unary(method, request, response_type)

@@ -7,7 +7,6 @@ was executed. Source: TiKV src/server/service/kv.rs.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
@@ -15,10 +14,8 @@ from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import ServerStream, StreamHandler, Streaming
 
-M = TypeVar("M", bound=Message)
 
-
-def decode(message_type: type[M], data: bytes) -> M:
+def decode[M: Message](message_type: type[M], data: bytes) -> M:
     """Decode a request. Raises RpcError."""
     try:
         return message_type.FromString(data)
@@ -40,7 +37,7 @@ def check_cluster(cluster_id: int, context: kvrpcpb.Context) -> None:
         raise RpcError(Status.INVALID_ARGUMENT, text, not_processed=True)
 
 
-def replying(request_type: type[M], serve: Callable[[M], Message | None]) -> Streaming:
+def replying[M: Message](request_type: type[M], serve: Callable[[M], Message | None]) -> Streaming:
     """Return a route that serves each message of a stream at once, until the client half-closes it.
 
     `serve` returns the response, or None if there is none. It ends the call by raising RpcError.
@@ -48,7 +45,7 @@ def replying(request_type: type[M], serve: Callable[[M], Message | None]) -> Str
     return Streaming(lambda stream: _Replies(request_type, serve, stream))
 
 
-class _Replies(StreamHandler, Generic[M]):
+class _Replies[M: Message](StreamHandler):
     def __init__(self, request_type: type[M], serve: Callable[[M], Message | None], stream: ServerStream) -> None:
         self._request_type = request_type
         self._serve = serve

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pytikv._version import __version__
 from pytikv.proto import metapb_pb2 as metapb
@@ -42,13 +42,10 @@ _HOST: Final = "127.0.0.1"
 _DEFAULT_PORTS: Final = {"pd": 2379, "store": 20160, "status": 20180}
 
 
-_C = TypeVar("_C", bound=StoreOptions)
-
-
-class StoreHost(BaseServer[_C]):
+class StoreHost[C: StoreOptions](BaseServer[C]):
     """A server with a store."""
 
-    def __init__(self, rt: Runtime, config: _C, engine: Engine | None) -> None:
+    def __init__(self, rt: Runtime, config: C, engine: Engine | None) -> None:
         super().__init__(rt, config, engine)
         self.metrics = StoreMetrics()
         self.feeds = FeedHub(config.feed)

@@ -22,11 +22,9 @@ import enum
 import itertools
 import json
 from collections.abc import Awaitable, Callable, Iterable, Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 from pytikv.errors import Outcome, TikvError
-
-T = TypeVar("T")
 
 
 class Kind(enum.Enum):
@@ -150,7 +148,7 @@ class History:
         self._record_result(operation, result)
         return result
 
-    def call_blocking(self, operation: Operation, function: Callable[[], T]) -> T:
+    def call_blocking[T](self, operation: Operation, function: Callable[[], T]) -> T:
         """Like `call`, for a blocking client."""
         try:
             result = function()

@@ -30,7 +30,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine
 from contextvars import Context, copy_context
 from functools import partial
-from typing import Any, Final, TypeAlias, TypeVar, cast
+from typing import Any, Final, cast
 
 from pytikv.errors import ClientClosed
 from pytikv.rt.clock import ambient_clock
@@ -42,7 +42,6 @@ from pytikv.testing.sim_network import Link, Network, SimListener, SimTransport
 
 __all__ = ["Link", "SeededRandom", "SimRuntime", "SimulationStuck", "World"]
 
-T = TypeVar("T")
 
 # This logger is not redacted, because a failed test needs the whole exception.
 logger: Final = logging.getLogger("pytikv.testing")
@@ -54,7 +53,7 @@ _HASHED_TOGETHER: Final = 4096
 _BLOCKING_MAX_S: Final = 0.001
 
 
-_Step: TypeAlias = "tuple[SimRuntime, Callable[[], None]]"
+type _Step = "tuple[SimRuntime, Callable[[], None]]"
 
 
 class SimulationStuck(RuntimeError):
@@ -109,7 +108,7 @@ class SimRuntime(Loop, WithoutLeases):
 
     system_time = time
 
-    def task(self, coroutine: Coroutine[Any, Any, T], *, name: str, context: Context | None = None) -> LoopTask[T]:
+    def task[T](self, coroutine: Coroutine[Any, Any, T], *, name: str, context: Context | None = None) -> LoopTask[T]:
         """Start a task. Its ambient deadlines use this process's clock."""
         if self.dead:
             coroutine.close()
@@ -131,7 +130,7 @@ class SimRuntime(Loop, WithoutLeases):
     def create_future(self) -> LoopFuture[Any]:
         return LoopFuture()
 
-    async def wait(
+    async def wait[T](
         self, awaitable: Future[T] | SharedFutureLike[T], deadline: float | None, source: object = None
     ) -> T:
         if awaitable.done():
@@ -150,7 +149,7 @@ class SimRuntime(Loop, WithoutLeases):
         self.world.at((self.now() + seconds - self._origin) / self.clock_rate, self, partial(over.set_result, None))
         await over
 
-    async def gather(self, *coroutines: Coroutine[Any, Any, T]) -> list[T]:
+    async def gather[T](self, *coroutines: Coroutine[Any, Any, T]) -> list[T]:
         # The coroutines are closed, so that none is left unawaited.
         if self.dead:
             for coroutine in coroutines:
@@ -158,7 +157,7 @@ class SimRuntime(Loop, WithoutLeases):
             raise self._crashed()
         return await gather(self, coroutines)
 
-    async def with_deadline(self, coroutine: Coroutine[Any, Any, T], deadline: float, extend: Extend = None) -> T:
+    async def with_deadline[T](self, coroutine: Coroutine[Any, Any, T], deadline: float, extend: Extend = None) -> T:
         if self.dead:
             coroutine.close()
             raise self._crashed()
@@ -184,7 +183,7 @@ class SimRuntime(Loop, WithoutLeases):
     def timer_cancelled(self) -> None:
         """Nothing to do: a cancelled timer has no effect when it fires."""
 
-    async def run_blocking(self, function: Callable[..., T], *args: Any) -> T:
+    async def run_blocking[T](self, function: Callable[..., T], *args: Any) -> T:
         """Calls the function between two pauses of up to `blocking_max_s` each."""
         await self.sleep(self.rng.uniform(0, self.blocking_max_s))
         result = function(*args)
@@ -351,7 +350,7 @@ class World:
         self._recent.clear()
         self._recent += lines
 
-    def run(self, coroutine: Coroutine[Any, Any, T], timeout_s: float = 600.0, *, process: str = "main") -> T:
+    def run[T](self, coroutine: Coroutine[Any, Any, T], timeout_s: float = 600.0, *, process: str = "main") -> T:
         """Run the world until `coroutine` has ended. Return its value or raise its error.
 
         The coroutine runs in `process`. To run code in another process, use `spawn` of that process. Raises

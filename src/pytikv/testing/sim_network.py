@@ -21,13 +21,11 @@ import socket
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, Protocol, TypeAlias, TypeVar
+from typing import Any, Final, Protocol
 
 from pytikv.rt.interface import StreamProtocol
 from pytikv.rt.tasks import LoopFuture
 from pytikv.testing.seeded import SeededRandom
-
-T = TypeVar("T")
 
 _HIGH_WATER_BYTES: Final = 1 << 20
 _LOW_WATER_BYTES: Final = 1 << 18
@@ -35,7 +33,7 @@ _FIRST_FREE_PORT: Final = 32768
 _OWN_HOST: Final = ("", "0.0.0.0", "127.0.0.1", "localhost", "::", "::1")
 
 
-_Item: TypeAlias = Callable[[], None]
+type _Item = Callable[[], None]
 """What happens at the other end, such as the arrival of a segment."""
 
 
@@ -47,7 +45,7 @@ class Process(Protocol):
     lost: bool
     ready: deque[Callable[[], None]]
 
-    async def wait(self, awaitable: LoopFuture[T], deadline: float | None) -> T: ...
+    async def wait[T](self, awaitable: LoopFuture[T], deadline: float | None) -> T: ...
 
 
 class Surroundings(Protocol):

@@ -47,7 +47,7 @@ class Shaped(Protocol): ...
 
 
 @dataclasses.dataclass
-class Box(Generic[T]):
+class Box(Generic[T]):  # noqa: UP046  # users may write this form
     value: T
 
 

@@ -6,7 +6,7 @@ import enum
 import ipaddress
 import uuid
 from decimal import Decimal
-from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeVar
+from typing import Annotated, Any, Literal, NamedTuple
 from zoneinfo import ZoneInfo
 
 import msgspec
@@ -17,8 +17,6 @@ from pytikv.model import RowError, Table
 from pytikv.model.records.fields import view_of
 from pytikv.model.records.kinds import records_of
 from tests.support.table_parts import bound_table
-
-T = TypeVar("T")
 
 
 def dataclass(hint, default=dataclasses.MISSING, **namespace):
@@ -44,7 +42,7 @@ class Point(NamedTuple):
 
 
 @dataclasses.dataclass
-class Box(Generic[T]):
+class Box[T]:
     value: T
 
 

@@ -5,7 +5,7 @@ import dataclasses
 import enum
 from collections.abc import Sequence
 from decimal import Decimal
-from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeVar
+from typing import Annotated, Any, Literal, NamedTuple
 from uuid import UUID
 
 import pydantic
@@ -15,7 +15,6 @@ from typing_extensions import TypedDict
 from pytikv.model import Index, RowError, Table
 from tests.support.record_kinds import KINDS, PYDANTIC_KINDS, record_class
 
-T = TypeVar("T")
 State = Literal["Open", "Shut"]
 Color = enum.Enum("Color", {"RED": "red"})
 Size = enum.StrEnum("Size", ["big"])
@@ -36,7 +35,7 @@ class Lid(TypedDict, total=False):
     state: State
 
 
-class Box(TypedDict, Generic[T]):
+class Box[T](TypedDict):
     item: T
 
 

@@ -8,7 +8,7 @@ import hashlib
 import itertools
 from bisect import bisect_right
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -80,7 +80,6 @@ def size_problem(folder: Folder, sizes: FileSizes, part: BackupPart | File) -> s
 #
 # A page is a manifest of some consecutive parts, plain or encrypted. The file `MANIFEST` then has a `PageList`.
 
-T = TypeVar("T")
 
 PAGE_PARTS: Final = 4096
 _CACHED_PAGES: Final = 16
@@ -133,7 +132,7 @@ class ManifestWriter:
         return manifests.encode(replace(manifests.outline(manifest, self._recipients.texts), sealed=sealed))
 
 
-class Paged(Sequence[T]):
+class Paged[T](Sequence[T]):
     """The entries of a paged manifest, loaded on demand by `read`. Any access may raise BackupDamaged."""
 
     def __init__(self, pages: Sequence[Page], read: Callable[[Page], Sequence[T]]) -> None:

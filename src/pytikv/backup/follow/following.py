@@ -12,7 +12,7 @@ import math
 import time
 import uuid
 from collections.abc import Callable, Iterator
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from pytikv.backup.errors import BackupError, ChangesLost, Paused, TakenOver
 from pytikv.backup.follow.steps import FollowStep, steps_of
@@ -33,8 +33,6 @@ from pytikv.errors import DeadlineExceeded, InvalidArgument, Outcome, SnapshotTo
 from pytikv.observe.followers import RUNNING
 from pytikv.rt.clock import monotonic
 from pytikv.types import KeyRange, Timestamp
-
-T = TypeVar("T")
 
 GIVE_UP_AFTER_S: Final = 600.0
 """A follower gives up after this long without progress, if its requests fail or it has been asked to stop."""
@@ -328,7 +326,7 @@ class FollowerNote:
             self._note = note
         return found
 
-    def _commit(self, write: Callable[[Transaction], T], **options: Any) -> T:
+    def _commit[T](self, write: Callable[[Transaction], T], **options: Any) -> T:
         # A follower must continue on an almost full disk, because its barrier would keep the space of deleted rows.
         return self._source.txn.run(write, disk_full="almost_full", **options)
 

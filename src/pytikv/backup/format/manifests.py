@@ -9,7 +9,7 @@ import functools
 import hashlib
 import re
 from collections.abc import Sequence
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 import msgspec
 
@@ -230,16 +230,12 @@ def decode_plan(data: bytes, where: str) -> BackupPlan | Label:
     return _decode(data, BackupPlan, Label, where)
 
 
-PlainT = TypeVar("PlainT")
-EncryptedT = TypeVar("EncryptedT")
-
-
-def decode_head(kind: type[PlainT], data: bytes, where: str) -> PlainT:
+def decode_head[PlainT](kind: type[PlainT], data: bytes, where: str) -> PlainT:
     """Decode a log head or a ledger as the class `kind`. Raises the same errors as `decode_plan`."""
     return _decode(data, kind, kind, where, LOG_FORMAT)
 
 
-def _decode(
+def _decode[PlainT, EncryptedT](
     data: bytes, plain: type[PlainT], encrypted: type[EncryptedT], where: str, newest: int = ENCRYPTED_FORMAT
 ) -> PlainT | EncryptedT:
     with as_damage(where):

@@ -9,7 +9,7 @@ from __future__ import annotations
 import datetime
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.format.manifests import BackupPlan, Manifest
@@ -24,8 +24,6 @@ from pytikv.backup.waves import reiterable
 from pytikv.client.arguments import prefix_end
 from pytikv.model.upkeep.footprint import Footprint, TableLocation
 from pytikv.types import KeyRange, Timestamp
-
-T = TypeVar("T")
 
 REGION_BYTES: Final = 64 << 20
 REGION_PAIRS: Final = 500_000
@@ -195,7 +193,7 @@ def _borders(tasks: Iterable[Task], regions: Sequence[Span]) -> list[Span]:
     return found
 
 
-def spread(tasks: Sequence[T], jobs: int) -> list[T]:
+def spread[T](tasks: Sequence[T], jobs: int) -> list[T]:
     """Reorder `tasks` so that the `jobs` concurrent ones are far apart in key order, and so in different regions."""
     stride = math.ceil(len(tasks) / jobs)
     return [task for first in range(stride) for task in tasks[first::stride]]

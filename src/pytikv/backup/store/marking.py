@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import queue
 from collections.abc import Callable, Sequence
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -32,8 +32,6 @@ from pytikv.client.unfinished import DELETION_NOTE_PREFIX, RECORD_PREFIX
 from pytikv.client.watch.changes import RESTORE_SOURCE
 from pytikv.errors import Outcome, TikvError, format_key
 from pytikv.settings.url import parse_target
-
-T = TypeVar("T")
 
 RAW_LEASE_S: Final = 10.0
 """Raw writes cannot be conditional on the marker, so a run sends them for at most this long after checking it."""
@@ -94,7 +92,7 @@ class Markers:
         view = self._store.view(self._kind, ts)
         return with_retries(lambda: list(view.scan(start, end)))
 
-    def _decode(self, key: bytes, value: bytes, kind: type[T]) -> T:
+    def _decode[T](self, key: bytes, value: bytes, kind: type[T]) -> T:
         try:
             return msgspec.json.decode(value, type=kind)
         except ValueError as error:
@@ -191,7 +189,7 @@ class Markers:
                 "to an earlier state"
             )
 
-    def transact(self, marker: Unfinished, work: Callable[[Transaction], T], fence_slot: int | None = None) -> T:
+    def transact[T](self, marker: Unfinished, work: Callable[[Transaction], T], fence_slot: int | None = None) -> T:
         """Call `work` in a transaction that commits only while this run owns `marker`. `work` may be retried.
 
         `fence_slot` selects the fence key. By default, one is taken that no other thread of this object is using.
@@ -210,7 +208,7 @@ class Markers:
             if fence_slot is None:
                 self._free_slots.put(taken)
 
-    def guard(self, marker: Unfinished, write: Callable[[], T]) -> T:
+    def guard[T](self, marker: Unfinished, write: Callable[[], T]) -> T:
         """Call `write`, which changes raw keys, within `RAW_LEASE_S` after a check of the marker. May repeat it."""
 
         def attempt() -> T:
@@ -267,13 +265,13 @@ class Fence(NamedTuple):
         """Return the fence with which a restore or a copy checks its marker in each transaction."""
         return Fence(replace(marker, done=[]), markers if job.executor is None else None)
 
-    def transact(self, store: Store, number: int, work: Callable[[Transaction], T]) -> T:
+    def transact[T](self, store: Store, number: int, work: Callable[[Transaction], T]) -> T:
         """Call `work` through `Markers.transact`, on behalf of the piece `number`."""
         if self.markers is not None:
             return self.markers.transact(self.marker, work)
         return Markers(store, self.marker.spans).transact(self.marker, work, number % _FENCE_KEYS)
 
-    def guard(self, store: Store, write: Callable[[], T]) -> T:
+    def guard[T](self, store: Store, write: Callable[[], T]) -> T:
         """Call the raw `write` through `Markers.guard`, shortly after checking the marker."""
         return Markers(store, self.marker.spans).guard(self.marker, write)
 

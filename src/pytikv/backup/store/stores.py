@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from pytikv.backup.errors import BackupError
 from pytikv.backup.format.manifests import Origin
@@ -36,8 +36,6 @@ from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import parse_target
 from pytikv.types import EVERYTHING, KeyRange, Timestamp
 
-T = TypeVar("T")
-
 LARGE_AT_ONCE: Final = 2
 """The most threads that write values of megabytes at once. Each needs several times the memory of its value."""
 
@@ -52,7 +50,7 @@ _MARKER_OPTIONS: Final = {"atomic": True, "retry_lost_writes": False}
 """A raw marker needs atomic writes. A lost write is not resent, because another run may own the marker by then."""
 
 
-def with_retries(call: Callable[[], T]) -> T:
+def with_retries[T](call: Callable[[], T]) -> T:
     """Run `call`, and retry it after a temporary error or an undetermined commit. `call` must be idempotent.
 
     A failed forwarded raw write is not retried, because it may still arrive, even after the run has ended.
@@ -161,7 +159,7 @@ class Store:
                     use_large_requests(client)
         return self._clients[kind]
 
-    def transact(self, work: Callable[[Transaction], T]) -> T:
+    def transact[T](self, work: Callable[[Transaction], T]) -> T:
         """Call `work` in a transaction, and retry it after a temporary error."""
         return with_retries(lambda: self.txn.run(work))
 

@@ -7,7 +7,7 @@ import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -40,8 +40,6 @@ from pytikv.jobs.parts import Label
 from pytikv.jobs.summary import SummaryLedger, forget_summary
 from pytikv.rt.clock import monotonic
 from pytikv.types import Timestamp
-
-T = TypeVar("T")
 
 SAVE_EVERY_S: Final = 1.0
 HEARTBEAT_S: Final = 30.0
@@ -249,7 +247,7 @@ class Writer:
 
     # --- writing ------------------------------------------------------------------------------------------------------
 
-    def transact(self, work: Callable[[Transaction], T]) -> T:
+    def transact[T](self, work: Callable[[Transaction], T]) -> T:
         """Call `work`, which changes keys outside the run's spans, in a transaction that is fenced by the marker."""
         return self._markers.transact(self.marker, work)
 

@@ -9,15 +9,13 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Coroutine, Hashable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pytikv._support.interrupts import pass_interrupt
 from pytikv.errors import DeadlineExceeded, InvalidArgument, TikvError
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SingleFlight
 from pytikv.rt.tracebacks import bare_copy, to_raise
-
-T = TypeVar("T")
 
 _GRACE_S: Final = 0.05  # normally `load` itself ends at the deadline, with a better error
 
@@ -48,7 +46,7 @@ class SharedLoads:
         """The number of callers of `run`."""
         return len(self._callers)
 
-    async def run(self, key: Hashable, load: Callable[[], Coroutine[Any, Any, T]], deadline: float) -> T:
+    async def run[T](self, key: Hashable, load: Callable[[], Coroutine[Any, Any, T]], deadline: float) -> T:
         """Return the result of `load`, or that of a running load with the same `key`. `load` must end at `deadline`."""
         self._callers.append(None)
         try:
@@ -56,7 +54,7 @@ class SharedLoads:
         finally:
             self._callers.pop()
 
-    async def _run(self, key: Hashable, load: Callable[[], Coroutine[Any, Any, T]], deadline: float) -> T:
+    async def _run[T](self, key: Hashable, load: Callable[[], Coroutine[Any, Any, T]], deadline: float) -> T:
         while True:
             leads = False
 

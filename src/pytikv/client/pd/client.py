@@ -33,7 +33,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Sequence
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from google.protobuf.message import DecodeError
 
@@ -84,9 +84,6 @@ _TOMBSTONE: Final = 2
 class _Response(Protocol):
     @property
     def header(self) -> pdpb.ResponseHeader: ...
-
-
-R = TypeVar("R", bound=_Response)
 
 
 class PdClient:
@@ -341,7 +338,7 @@ class PdClient:
 
     # --- requests -----------------------------------------------------------------------------------------------------
 
-    async def call(self, path: str, request: Any, response: Callable[[bytes], R], deadline: float) -> R:
+    async def call[R: _Response](self, path: str, request: Any, response: Callable[[bytes], R], deadline: float) -> R:
         """Send a request to the leader, and repeat the request until a response arrives.
 
         `response` parses the response.
@@ -353,7 +350,9 @@ class PdClient:
             except OtherCluster as error:
                 await self.leave_other_cluster(error, backoffer)
 
-    async def _call(self, path: str, request: Any, response: Callable[[bytes], R], backoffer: Backoffer) -> R:
+    async def _call[R: _Response](
+        self, path: str, request: Any, response: Callable[[bytes], R], backoffer: Backoffer
+    ) -> R:
         method = path.rpartition("/")[2]
         rt, deadline = self._rt, backoffer.deadline
         failures = silences = 0
@@ -413,7 +412,9 @@ class PdClient:
                     raise DeadlineExceeded(f"timed out while waiting for PD; {error}") from None
                 raise
 
-    async def _ask(self, way: Way, path: str, request: bytes, response: Callable[[bytes], R], deadline: float) -> R:
+    async def _ask[R: _Response](
+        self, way: Way, path: str, request: bytes, response: Callable[[bytes], R], deadline: float
+    ) -> R:
         now = self._rt.now()
         until = now + min(self._timeout_s, (deadline - now) / 2)
         channel = await self._pool.channel(way.address, until)

@@ -8,7 +8,7 @@ Any number of threads may share a client; a scan belongs to the thread that iter
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Self
 
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.blocking_base import BlockingBase, listed
@@ -28,8 +28,6 @@ if TYPE_CHECKING:
     from pytikv.client.txn.admin.gc import GcReport
     from pytikv.client.txn.admin.range_task import OnProgress
 
-SelfT = TypeVar("SelfT", bound="RawClient")
-
 
 class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient]):  # type: ignore[override]  # `Scans` only reads `_core` and `_rt`
     """Reads and writes raw keys. Open it with `connect`, close it with `close` or a `with` statement.
@@ -42,7 +40,7 @@ class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient]):  # type: i
     _CORE = AsyncRawClient
 
     def with_options(
-        self: SelfT,
+        self,
         *,
         cf: str | None = None,
         timeout: float | None = None,
@@ -50,7 +48,7 @@ class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient]):  # type: i
         atomic: bool | None = None,
         priority: str | None = None,
         **options: Unpack[RawViewOptions],
-    ) -> SelfT:
+    ) -> Self:
         """Return a client with other options that shares the connections. None keeps an option.
 
         Further options: service_class, rpc_timeout, match_labels, retry_lost_writes, max_key_size, request_source,

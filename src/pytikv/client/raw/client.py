@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Self, cast
 
 from pytikv.calls.current import deadline, end_of_call, seconds_of_call
 from pytikv.calls.iterators import note_committed, take_all
@@ -60,9 +60,6 @@ PairsArgument = (
 )
 """Pairs of a batch_put: a mapping, or an iterable of (key, value) and (key, value, ttl)."""
 
-T = TypeVar("T")
-SelfT = TypeVar("SelfT", bound="AsyncRawClient")
-
 
 class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
     """Reads and writes raw keys. Open it with `connect`, close it with `close` or an `async with` statement.
@@ -97,7 +94,7 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
             self._connection.collector = start_collections(backend.txn_backend, backend.config.gc_interval)
 
     def with_options(
-        self: SelfT,
+        self,
         *,
         cf: str | None = None,
         timeout: float | None = None,
@@ -105,7 +102,7 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
         atomic: bool | None = None,
         priority: str | None = None,
         **options: Unpack[RawViewOptions],
-    ) -> SelfT:
+    ) -> Self:
         """Return a client with other options that shares the connections. None keeps an option.
 
         Further options: service_class, rpc_timeout, match_labels, retry_lost_writes, max_key_size, request_source,
@@ -251,7 +248,7 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
         check_key(key)
         return await self._update("raw_expire", updates.expire, key, check_ttl(ttl))
 
-    def _update(self, method: str, update: Callable[..., Coroutine[Any, Any, T]], *args: Any) -> Awaitable[T]:
+    def _update[T](self, method: str, update: Callable[..., Coroutine[Any, Any, T]], *args: Any) -> Awaitable[T]:
         """Run an update, which is recorded as one call however many requests it takes."""
         telemetry = self._connection.telemetry
         work = update(self._connection, self._unobserved, *args)

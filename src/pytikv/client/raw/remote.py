@@ -15,7 +15,7 @@ import contextlib
 import operator
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Any, Final, Generic
+from typing import TYPE_CHECKING, Any, Final
 
 from pytikv.calls.outcome import WriteCount, count_writes
 from pytikv.client.arguments import refused_family
@@ -28,7 +28,7 @@ from pytikv.client.raw.long_keys import checked_size, delete_by_name, plan_range
 from pytikv.client.regions.cache import CachedRegion
 from pytikv.client.regions.features import Feature
 from pytikv.client.regions.store_errors import check_pairs, check_text, check_written, key_refusal, raw_error
-from pytikv.client.requests.by_region import ItemT, KeyOf, Piece, Send, halves, run_bounded, run_by_region
+from pytikv.client.requests.by_region import KeyOf, Piece, Send, halves, run_bounded, run_by_region
 from pytikv.client.requests.cluster import Cluster, cluster_config, connect_cluster
 from pytikv.client.requests.remote_view import RemoteView
 from pytikv.client.requests.sender import Call, RegionStale
@@ -211,7 +211,7 @@ class RemoteRaw(RemoteView):
     async def batch_delete(self, keys: Sequence[bytes]) -> dict[bytes, TikvError]:
         return await self._run(DeleteBatch(self.config), self._wire(keys))
 
-    async def _run(
+    async def _run[ItemT](
         self, batch: Batch[ItemT], items: Sequence[ItemT], call: Call | None = None
     ) -> dict[bytes, TikvError]:
         """Send a batch in parts, divided by region and size. Return the errors by user key."""
@@ -430,7 +430,7 @@ async def open_raw(rt: Runtime, target: Target, config: ClientConfig) -> RemoteR
 # keys, or the response is too large, the part is halved until the key is alone, so that only invalid keys are reported.
 
 
-class Batch(Generic[ItemT]):
+class Batch[ItemT]:
     """One kind of batch: how its items are divided and encoded, and what its responses mean."""
 
     rpc: rpcs.Rpc

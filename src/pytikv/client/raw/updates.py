@@ -15,7 +15,7 @@ from __future__ import annotations
 import re
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Final, TypeVar
+from typing import Final
 
 from pytikv.calls.current import deadline, end_of_call
 from pytikv.client.lifetime import Connection
@@ -24,8 +24,6 @@ from pytikv.errors import DeadlineExceeded, InvalidArgument, UnsupportedByServer
 from pytikv.rt.interface import Runtime
 from pytikv.rt.turns import Turn
 from pytikv.settings.strictness import Hazard, report
-
-T = TypeVar("T")
 
 MIN_INTEGER: Final = -(1 << 63)
 MAX_INTEGER: Final = (1 << 63) - 1
@@ -100,7 +98,7 @@ async def _report_first_expiry(backend: RawBackend, key: bytes) -> None:
     report(Hazard.EXPIRE_AFTER_INCREMENT, error, strict=backend.config.strict, text=f"{harm}: {remedy}")
 
 
-async def _in_turn(
+async def _in_turn[T](
     connection: Connection, backend: RawBackend, key: bytes, update: Callable[[_Tries], Awaitable[T]]
 ) -> T:
     """Run `update` when it is the call's turn. All its requests share one deadline."""

@@ -18,7 +18,7 @@ from __future__ import annotations
 import contextlib
 import math
 from collections.abc import Coroutine
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pytikv.client.connections import backoff
 from pytikv.client.connections.backoff import Backoffer, RetryRules
@@ -30,8 +30,6 @@ from pytikv.errors import ClientClosed, DeadlineExceeded, TikvError
 from pytikv.observe.telemetry import as_step, forget_record
 from pytikv.rt.interface import Runtime
 from pytikv.types import Region
-
-T = TypeVar("T")
 
 _AHEAD: Final = 128
 _HIGH_KEY: Final = b"\xff" * 256
@@ -87,7 +85,7 @@ class RegionLoader:
                     return old
                 await backoffer.backoff(backoff.REGION_MISS, "PD does not know the region yet")
 
-    async def _step(self, reason: str, load: Coroutine[Any, Any, T], backoffer: Backoffer) -> T:
+    async def _step[T](self, reason: str, load: Coroutine[Any, Any, T], backoffer: Backoffer) -> T:
         try:
             return await as_step(self._rt.now, "region_load", reason, load)
         except DeadlineExceeded as error:

@@ -13,14 +13,12 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
-from typing import Final, TypeVar
+from typing import Final
 
 from pytikv._support.context_vars import reset_variable
 from pytikv.client.connections.backoff import Backoffer
 from pytikv.client.resilience.bulkhead import Bulkhead, QueueTimeout
 from pytikv.rt.interface import Runtime
-
-T = TypeVar("T")
 
 _BUSY_REGIONS: Final = 8
 
@@ -40,7 +38,7 @@ class BackgroundLimits:
         self._regions_per_store = regions_per_store and max(regions_per_store, _BUSY_REGIONS)
         self._busy: dict[_Key, Bulkhead] = {}
 
-    async def run(self, region_id: int, store_id: int, backoffer: Backoffer, send: Callable[[], Awaitable[T]]) -> T:
+    async def run[T](self, region_id: int, store_id: int, backoffer: Backoffer, send: Callable[[], Awaitable[T]]) -> T:
         """Run `send` in a slot of its region and store. Raises the error of `backoffer` if its deadline comes first."""
         # The id of this list stands for the request as the holder of its slots.
         held: list[_Key] = []

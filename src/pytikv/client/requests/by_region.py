@@ -11,7 +11,7 @@ from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from functools import lru_cache, partial
 from itertools import repeat
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.requests.call import Call, RegionStale
@@ -26,9 +26,6 @@ if TYPE_CHECKING:
     from pytikv.client.regions.cache import CachedRegion, RegionCache
     from pytikv.client.regions.loader import RegionLoader
 
-
-ItemT = TypeVar("ItemT")
-PartT = TypeVar("PartT")
 
 _CACHED_BORDERS: Final = 1024
 _MAX_DEPTH: Final = 16
@@ -170,12 +167,12 @@ def _no_parts(part: object, error: TikvError) -> tuple[()]:
     return ()
 
 
-Divide = Callable[[PartT, Call], Awaitable[Sequence[tuple[Any, PartT]]]]
-Send = Callable[[Any, PartT, Call], Awaitable[None]]
-Smaller = Callable[[PartT, TikvError], Sequence[PartT]]
+type Divide[PartT] = Callable[[PartT, Call], Awaitable[Sequence[tuple[Any, PartT]]]]
+type Send[PartT] = Callable[[Any, PartT, Call], Awaitable[None]]
+type Smaller[PartT] = Callable[[PartT, TikvError], Sequence[PartT]]
 
 
-def run_by_region(
+def run_by_region[PartT](
     rt: Runtime,
     work: PartT,
     call: Call,
@@ -196,11 +193,13 @@ def run_by_region(
     return _finish((rt, divide, send, limit, stops, smaller, []), _UNDIVIDED, work, call, 0)
 
 
-_Run = tuple[Runtime, Divide[PartT], Send[PartT], int, bool, Smaller[PartT], list[tuple[PartT, TikvError]]]
+type _Run[PartT] = tuple[Runtime, Divide[PartT], Send[PartT], int, bool, Smaller[PartT], list[tuple[PartT, TikvError]]]
 """What all parts of one `run_by_region` share: its arguments, and the failures so far."""
 
 
-async def _finish(run: _Run[PartT], region: Any, part: PartT, call: Call, depth: int) -> list[tuple[PartT, TikvError]]:
+async def _finish[PartT](
+    run: _Run[PartT], region: Any, part: PartT, call: Call, depth: int
+) -> list[tuple[PartT, TikvError]]:
     """Send a part, and divide it as often as necessary. `depth` counts the parallel divisions so far."""
     rt, divide, send, limit, stops, smaller, failed = run
     left = [(region, part, call)]
@@ -232,11 +231,11 @@ async def _finish(run: _Run[PartT], region: Any, part: PartT, call: Call, depth:
     return failed
 
 
-def _jobs(run: _Run[PartT], parts: Sequence[tuple[Any, PartT]], call: Call, depth: int) -> list[Job]:
+def _jobs[PartT](run: _Run[PartT], parts: Sequence[tuple[Any, PartT]], call: Call, depth: int) -> list[Job]:
     return [partial(_finish, run, region, part, call.fork(), depth) for region, part in parts]
 
 
-def halves(items: Sequence[ItemT], error: TikvError) -> Sequence[Sequence[ItemT]]:
+def halves[ItemT](items: Sequence[ItemT], error: TikvError) -> Sequence[Sequence[ItemT]]:
     """Return both halves of a refused part if a single key may be the cause, else nothing. See `run_by_region`."""
     if len(items) == 1 or not isinstance(error, (InvalidArgument, AnswerTooLarge)):
         return ()

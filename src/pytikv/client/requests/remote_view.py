@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Sequence
 from functools import cached_property
-from typing import Any, Final, TypeVar, overload
+from typing import Any, Final, overload
 
 from pytikv._support.interrupts import pass_interrupt
 from pytikv.calls.current import Ambient, current_ambient, end_of_call
@@ -38,8 +38,6 @@ from pytikv.observe.state import ClusterStats
 from pytikv.rt.tracebacks import to_keep
 from pytikv.settings.client_config import ClientConfig
 from pytikv.wire.errors import RpcError
-
-T = TypeVar("T")
 
 _NOTHING: Final = Ambient()
 
@@ -138,7 +136,7 @@ class RemoteView:
         return usual_s < self.config.timeout and usual_s < call.backoffer.deadline - self._now()
 
     @overload
-    async def _send(
+    async def _send[T](
         self,
         rpc: Rpc,
         to: bytes,
@@ -149,7 +147,7 @@ class RemoteView:
         at_leader: bool = ...,
     ) -> T: ...
     @overload
-    async def _send(
+    async def _send[T](
         self,
         rpc: Rpc,
         to: CachedRegion,
@@ -159,7 +157,7 @@ class RemoteView:
         *,
         is_scan: bool = ...,
     ) -> T | Call: ...
-    async def _send(
+    async def _send[T](
         self,
         rpc: Rpc,
         to: bytes | CachedRegion,
@@ -242,7 +240,7 @@ class RemoteView:
             return b"", deadline
         return self._contexts.make(region.meta, region.leader, deadline - now, extra, whose), deadline
 
-    async def _hand_over(
+    async def _hand_over[T](
         self, rpc: Rpc, to: bytes | CachedRegion, body: bytes, read: Callable[[bytes], T], extra: Extra, call: Call
     ) -> T | Call:
         """Finish `_send` without the fast path."""

@@ -21,7 +21,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pytikv._support.interrupts import pass_interrupt
 from pytikv.calls.current import current_context
@@ -51,7 +51,6 @@ from pytikv.wire.errors import RpcError, Status
 
 __all__ = ["Call", "RegionStale", "RequestSender"]
 
-T = TypeVar("T")
 
 _LOOK_EVERY_S: Final = 0.1
 _MOVED: Final = "no response, and PD names another leader"
@@ -261,7 +260,7 @@ class RequestSender(FailureHandler):
         except RpcError as error:
             return to_keep(error)
 
-    async def _while_leading(self, request: Request, route: Route, attempt: Coroutine[Any, Any, T]) -> T:
+    async def _while_leading[T](self, request: Request, route: Route, attempt: Coroutine[Any, Any, T]) -> T:
         """Await an attempt at the leader. If `Patience` ends it, raise the RpcError of a lost response."""
         patience = Patience(self, request.region, route, self._rt.now())
         try:

@@ -12,13 +12,11 @@ from __future__ import annotations
 
 from collections.abc import Coroutine
 from contextvars import ContextVar
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pytikv._support.context_vars import reset_variable
 from pytikv.errors import Overloaded
 from pytikv.rt.interface import Runtime
-
-T = TypeVar("T")
 
 _addresses: Final[ContextVar[set[str] | None]] = ContextVar("pytikv_admitted_at", default=None)
 admitted_at: Final = _addresses.get
@@ -47,7 +45,7 @@ class PrimaryPrewrite(SideRequest):
     """Stands for a prewrite on a side channel. It does not admit its call, so a full store still refuses the commit."""
 
 
-async def gather_parts(rt: Runtime, *parts: Coroutine[Any, Any, T]) -> list[T]:
+async def gather_parts[T](rt: Runtime, *parts: Coroutine[Any, Any, T]) -> list[T]:
     """Like `rt.gather`, for the parts of one call."""
     if _addresses.get() is not None:
         return await rt.gather(*parts)

@@ -42,7 +42,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import Any, Final, TypeVar, TypeVarTuple
+from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
@@ -66,8 +66,6 @@ from pytikv.rt.locks import mutex
 from pytikv.settings.policies import BreakerPolicy, BulkheadPolicy, LimitPolicy, RetryBudgetPolicy
 from pytikv.wire.errors import MessageTooLarge, RpcError, Status
 
-T = TypeVar("T")
-Args = TypeVarTuple("Args")
 logger: Final = logging.getLogger("pytikv")
 
 _TROUBLE: Final = frozenset(
@@ -362,7 +360,7 @@ class Guard:
         if self._limiter is not None and self._limiter.on_overload(now) and self._bulkhead is not None:
             self._resize(self._bulkhead, self._limiter)
 
-    def _tell(self, now: float, method: Callable[[Breaker, *Args], None], *args: *Args) -> None:
+    def _tell[*Args](self, now: float, method: Callable[[Breaker, *Args], None], *args: *Args) -> None:
         """Call a method of the breaker if there is one, and handle a change of its state."""
         if (breaker := self._breaker) is None:
             return
@@ -392,7 +390,7 @@ class Guard:
             if limit != bulkhead.limit:
                 bulkhead.resize(limit)
 
-    async def run(self, send: Callable[[], Coroutine[Any, Any, T]], deadline: float) -> T:
+    async def run[T](self, send: Callable[[], Coroutine[Any, Any, T]], deadline: float) -> T:
         """Run `send` within the limits, for requests that do not use the middleware. Also raises Refused."""
         began, holder = self._rt.now(), object()
         try:

@@ -24,13 +24,11 @@ import contextlib
 import math
 from collections import deque
 from collections.abc import Callable, Coroutine
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pytikv.errors import TikvError
 from pytikv.rt.interface import Runtime
 from pytikv.settings.policies import HedgeAfter
-
-T = TypeVar("T")
 
 _SAMPLES: Final = 256
 _LEARN_EVERY: Final = 32
@@ -111,7 +109,7 @@ class _Decided(Exception):
     """Raised by one of the two attempts to cancel the other."""
 
 
-async def race(
+async def race[T](
     rt: Runtime,
     first: Coroutine[Any, Any, T],
     second: Callable[[], Coroutine[Any, Any, T] | None],

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple, get_args
+from typing import TYPE_CHECKING, Any, Self, get_args
 
 from pytikv.calls.current import deadline, seconds_of_call
 from pytikv.client.arguments import check_barrier_ttl, check_count
@@ -46,9 +46,6 @@ if TYPE_CHECKING:
     from pytikv.client.watch.watch import AsyncWatch
     from pytikv.settings.url import Target
 
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
-SelfT = TypeVar("SelfT", bound="AsyncTransactionClient")
 _USUAL_OPTIONS = {level: txn_options({"isolation": level}) for level in get_args(DefaultIsolation)}
 """The options of a transaction without arguments, by the client's isolation."""
 
@@ -96,13 +93,13 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
         await engine.Background.of(backend).drain(backend.rt.now() + backend.config.timeout)
 
     def with_options(
-        self: SelfT,
+        self,
         *,
         timeout: float | None = None,
         replica_read: str | None = None,
         priority: str | None = None,
         **options: Unpack[ViewOptions],
-    ) -> SelfT:
+    ) -> Self:
         """Return a client with other options that shares the connections. None keeps an option.
 
         Further options: service_class, rpc_timeout, match_labels, request_source, resource_group, resource_group_tag,
@@ -130,7 +127,7 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
         return txn_options({"isolation": isolation, "pessimistic": pessimistic, **options})
 
     @shows_none
-    async def run(
+    async def run[*Ts, T](
         self,
         fn: Callable[[AsyncTransaction, Unpack[Ts]], Awaitable[T]],
         *args: *Ts,
@@ -161,7 +158,7 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
     def _attempts(self, limit: int | None) -> Attempts:
         return self._factories.attempts(self._backend, limit)
 
-    def _run(
+    def _run[T](
         self, fn: Callable[..., Awaitable[T]], args: tuple[Any, ...], tries: Attempts, options: Callable[[], TxnOptions]
     ) -> Coroutine[Any, Any, T]:
         """Like `run`, but call `options()` before each attempt to get that attempt's options."""

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from functools import partial
 from types import CoroutineType
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, Self, cast
 
 from pytikv.calls.outcome import may_retry
 from pytikv.client.arguments import check_keys
@@ -33,9 +33,7 @@ from pytikv.errors import KeyExists, KeyLocked
 from pytikv.observe.telemetry import ATTEMPT, RUN, RunRecord, Telemetry, records_runs
 from pytikv.types import Versioned
 
-T = TypeVar("T")
-SelfT = TypeVar("SelfT", bound="ObservedTransaction")
-_Work = Callable[..., Coroutine[Any, Any, T]]
+type _Work[T] = Callable[..., Coroutine[Any, Any, T]]
 
 
 def mode_of(options: TxnOptions) -> str:
@@ -43,14 +41,14 @@ def mode_of(options: TxnOptions) -> str:
     return "pipelined" if options.pipelined else "pessimistic" if options.pessimistic else "optimistic"
 
 
-def _record(
+def _record[T](
     one: ObservedTransaction | ObservedSnapshot | ObservedWrites, method: str, work: _Work[T], *args: Any, **facts: Any
 ) -> CoroutineType[Any, Any, T]:
     backend = one.backend if isinstance(one, ObservedWrites) else one._backend
     return backend.shared[Telemetry].call(method, one._facts() | facts, work, *args)
 
 
-def record_batch_get(txn: AsyncTransaction, read: _Work[T], keys: Sequence[bytes]) -> CoroutineType[Any, Any, T]:
+def record_batch_get[T](txn: AsyncTransaction, read: _Work[T], keys: Sequence[bytes]) -> CoroutineType[Any, Any, T]:
     """Return `read(keys)` as a recorded `batch_get` of an observed transaction."""
     assert isinstance(txn, ObservedTransaction)
     return _record(txn, "txn_batch_get", read, keys, keys=len(keys))
@@ -88,10 +86,10 @@ class ObservedTransaction(AsyncTransaction):
             facts["isolation"] = self._options.isolation
         return facts
 
-    def _begin(self: SelfT) -> CoroutineType[Any, Any, SelfT]:
+    def _begin(self) -> CoroutineType[Any, Any, Self]:
         return _record(self, "txn_begin", self._begin_and_note)
 
-    async def _begin_and_note(self: SelfT) -> SelfT:
+    async def _begin_and_note(self) -> Self:
         await super()._begin()
         assert isinstance(self._writes, ObservedWrites)
         self._writes.facts = self._facts()

@@ -16,7 +16,7 @@ import dataclasses
 import functools
 from collections.abc import Callable, Mapping
 from dataclasses import field
-from typing import Any, Final, Literal, TypeVar, get_args
+from typing import Any, Final, Literal, get_args
 
 from pytikv.client.txn.backend.interface import DEFAULT_CONTEXT, RequestContext
 from pytikv.errors import InvalidArgument, WrongType
@@ -380,7 +380,6 @@ def at_leaders(options: ReadOptions) -> ReadOptions:
 
 # --- from keywords ----------------------------------------------------------------------------------------------------
 
-_T = TypeVar("_T")
 
 _DEFAULT_TXN: Final = TxnOptions()
 _DEFAULT_READ: Final = ReadOptions()
@@ -396,8 +395,8 @@ def read_options(options: Mapping[str, Any]) -> ReadOptions:
     return _cached(ReadOptions, "a snapshot", options) if options else _DEFAULT_READ
 
 
-def _cached(kind: Callable[..., _T], owner: str, options: Mapping[str, Any]) -> _T:
-    made: _T
+def _cached[T](kind: Callable[..., T], owner: str, options: Mapping[str, Any]) -> T:
+    made: T
     try:
         made = _make_cached(kind, owner, **options)
     except TypeError as error:

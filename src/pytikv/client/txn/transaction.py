@@ -24,7 +24,7 @@ import sys
 import weakref
 from collections.abc import Container, Coroutine, Generator, Iterable, Mapping
 from types import TracebackType
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Self
 
 from pytikv.calls.blocks import Block, current_block, set_block, surrounding_transactions
 from pytikv.calls.current import end_of_call
@@ -70,7 +70,6 @@ _SHARED_SAVEPOINT: Final = (
 _APPLIED: Final = Outcome.APPLIED
 _NOT_APPLIED: Final = Outcome.NOT_APPLIED
 _UNDETERMINED: Final = Outcome.UNDETERMINED
-SelfT = TypeVar("SelfT", bound="AsyncTransaction")
 
 
 class AsyncTransaction(AsyncScans, HasNoSet):
@@ -135,10 +134,10 @@ class AsyncTransaction(AsyncScans, HasNoSet):
 
     # --- begin and state ----------------------------------------------------------------------------------------------
 
-    def __await__(self: SelfT) -> Generator[Any, Any, SelfT]:
+    def __await__(self) -> Generator[Any, Any, Self]:
         return self._begin().__await__()
 
-    async def _begin(self: SelfT) -> SelfT:
+    async def _begin(self) -> Self:
         """Fetch start_ts. Raises InvalidArgument if the transaction has already begun."""
         if self._lifecycle.state is not NEW:
             raise InvalidArgument("the transaction has already begun")
@@ -198,7 +197,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         self._start_ts, self._id = given, own_id
         return own_id
 
-    async def __aenter__(self: SelfT) -> SelfT:
+    async def __aenter__(self) -> Self:
         if self._lifecycle.state is NEW:
             await self._begin()
         self._enter_block(runner_of(self._backend.rt))

@@ -7,16 +7,15 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 from types import TracebackType
-from typing import Generic
 
-from pytikv.client.watch.changes import C, ChangeSet, Lag
+from pytikv.client.watch.changes import ChangeSet, Committed, Lag
 from pytikv.client.watch.watch import AsyncWatch, Handled
 from pytikv.errors import ClientClosed, InvalidArgument
 from pytikv.rt.caller import CallerRuntime
 from pytikv.types import Timestamp
 
 
-class Watch(Generic[C]):
+class Watch[C: Committed]:
     """The changes of a range, returned by `watch`. It has one reader; any thread or signal handler may close it.
 
     The loop ends only with `close`, with Ctrl-C, or with an error: SnapshotTooOld if garbage collection removed changes

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from typing import Final, Generic, Literal, NamedTuple, Protocol, TypeVar
+from typing import Final, Literal, NamedTuple, Protocol
 
 from pytikv.types import Timestamp
 
@@ -48,11 +48,8 @@ class Committed(Protocol):
     def source(self) -> int: ...
 
 
-C = TypeVar("C", bound=Committed)
-
-
 @dataclasses.dataclass(frozen=True, slots=True)
-class ChangeSet(Generic[C]):
+class ChangeSet[C: Committed]:
     """The changes that one transaction made in the watched range, in key order.
 
     A set without changes is a progress mark. All its timestamps are the watch's position.

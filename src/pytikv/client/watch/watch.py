@@ -6,13 +6,13 @@ import warnings
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator
 from types import TracebackType
-from typing import Any, Final, Generic, Protocol, cast
+from typing import Any, Final, Protocol, cast
 
 from pytikv._support.interrupts import ignore_timeout
 from pytikv.calls.current import current_deadline
 from pytikv.client.arguments import check_seconds
 from pytikv.client.lifetime import Connection
-from pytikv.client.watch.changes import C, Change, ChangeSet, Lag
+from pytikv.client.watch.changes import Change, ChangeSet, Committed, Lag
 from pytikv.client.watch.feed import Feed
 from pytikv.client.watch.inbox import Batch, changes_of
 from pytikv.client.watch.options import WatchPlan
@@ -32,7 +32,7 @@ class Handled(Protocol):
         ...
 
 
-class AsyncWatch(Generic[C]):
+class AsyncWatch[C: Committed]:
     """The changes of a range, returned by `watch`. It has one reader at a time; anybody may call `close`.
 
     The loop ends only with `close`, or with an error: SnapshotTooOld after a range delete or a restore, or if garbage
@@ -246,7 +246,7 @@ class AsyncWatch(Generic[C]):
         return error or ClientClosed("the client was closed")
 
 
-class _Transactions(Generic[C]):
+class _Transactions[C: Committed]:
     """The iterator of `AsyncWatch.transactions`. Unlike a generator, it survives a cancelled wait."""
 
     def __init__(self, watch: AsyncWatch[C]) -> None:

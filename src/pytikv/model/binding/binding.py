@@ -8,7 +8,7 @@ import logging
 import weakref
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader, backend_of
@@ -39,8 +39,6 @@ from pytikv.model.schema.definition.types import Type, arms_within
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.stored_rows import StoredRow
-
-R = TypeVar("R")
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -91,11 +89,11 @@ def _compared(
     return own.replace(indexes=table.indexes), view._replace(indexes={**view.indexes, **coded})
 
 
-def _bound_again(declared: Rows[R], schema: StoredSchema) -> Rows[R]:
+def _bound_again[R](declared: Rows[R], schema: StoredSchema) -> Rows[R]:
     return declared.bindings.to(digest_of(schema), schema)
 
 
-def _with_references(rows: BoundRows[R], children: Mapping[TableLocation, Relations]) -> BoundRows[R]:
+def _with_references[R](rows: BoundRows[R], children: Mapping[TableLocation, Relations]) -> BoundRows[R]:
     rows.catalog.declaration.children_by_name = functools.partial(children_of, rows.schema.place)
     rows.writer.add(References(rows.catalog, children, indexed_rows))
     return rows

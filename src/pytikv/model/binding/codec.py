@@ -10,7 +10,7 @@ import enum
 import typing
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -40,11 +40,10 @@ from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.schema.definition.subtypes import includes
 from pytikv.model.schema.definition.types import ANY, arms_within, kind_of
 
-R = TypeVar("R")
 _Names = tuple[str, ...]
 
 
-class TranslatedBody(Body[R]):
+class TranslatedBody[R](Body[R]):
     """Encodes and decodes the records of a class under the schema's stored names.
 
     The methods ignore their argument `renamed`, because the schema has the former names of the fields.
@@ -230,7 +229,7 @@ class TranslatedBody(Body[R]):
         return list(map(self.join, parts.values()))
 
 
-class BoundCodec(RowCodec[R]):
+class BoundCodec[R](RowCodec[R]):
     """The JSON or MessagePack codec of one class under one stored schema."""
 
     def __init__(self, records: Records[R], schema: StoredSchema, fit: Fit) -> None:

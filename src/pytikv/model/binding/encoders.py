@@ -8,7 +8,7 @@ struct.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from pytikv.model.binding.codec import BoundCodec, groups_in_use, has_stored_values
 from pytikv.model.binding.constraints import Constraints
@@ -25,15 +25,13 @@ from pytikv.model.storage.stored_rows import StoredRow, StoredRows
 from pytikv.model.storage.table_schema import DeclaredTable, IndexSchema
 from pytikv.model.storage.text_layout import TextLayout
 
-R = TypeVar("R")
-
 
 def indexed_fields(schema: StoredSchema) -> set[str]:
     """Return the fields from which the index entries of a row are computed."""
     return {field for index in schema.indexes.values() for field in index.read_fields}
 
 
-def codec_of(records: Records[R], schema: StoredSchema, view: Fit) -> BoundCodec[R] | MessageCodec[R]:
+def codec_of[R](records: Records[R], schema: StoredSchema, view: Fit) -> BoundCodec[R] | MessageCodec[R]:
     """Return the codec of a class under a schema."""
     return MessageCodec(records, schema) if schema.codec == "protobuf" else BoundCodec(records, schema, view)
 
@@ -61,7 +59,7 @@ def layout_of(
     return (TextLayout if table.is_text else Layout)(table, records, codec)
 
 
-def encoder_of(
+def encoder_of[R](
     records: Records[R], codec: RowCodec[R], schema: StoredSchema, view: Fit, *, has_unbuilt_index: bool = False
 ) -> Encoder[R]:
     """Return the encoder that computes the keys, values and index entries of the class's rows under `schema`.
@@ -76,7 +74,7 @@ def encoder_of(
     return Encoder(records, codec, layout, _BoundStoredRows(layout, records, codec, schema, view))
 
 
-class _BoundStoredRows(StoredRows[R]):
+class _BoundStoredRows[R](StoredRows[R]):
     """Decodes rows under a stored schema. If the class omits the expiry field, it always decodes whole rows."""
 
     def __init__(
@@ -88,7 +86,7 @@ class _BoundStoredRows(StoredRows[R]):
             self.has_exact_fields, self.inexact_fields = False, None
 
 
-class IndirectEncoder(Encoder[R]):
+class IndirectEncoder[R](Encoder[R]):
     """Computes index entries from the encoded row, for a class that omits an indexed field or may alter its value.
 
     A newly encoded row has no index entries until `with_entries` adds them.

@@ -6,7 +6,7 @@ Messages find their fields by number, so reads need no translation, and a row is
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from pytikv.model.binding.codec import groups_in_use, records_within
 from pytikv.model.binding.message_classes import class_of
@@ -26,10 +26,8 @@ from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.schema.definition.subtypes import includes
 from pytikv.model.schema.definition.types import Type, map_records
 
-R = TypeVar("R")
 
-
-class MessageCodec(RowCodec[R]):
+class MessageCodec[R](RowCodec[R]):
     """The codec of one protobuf class under one schema."""
 
     def __init__(self, records: Records[R], schema: StoredSchema) -> None:

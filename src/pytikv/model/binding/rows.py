@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from pytikv._support.dates import datetime
 from pytikv.client.txn.backend.interface import TxnBackend
@@ -55,10 +55,8 @@ from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.observe.redaction import free_of_values
 
-R = TypeVar("R")
 
-
-class BoundRows(Rows[R]):
+class BoundRows[R](Rows[R]):
     """Reads and writes the rows of one class under one stored schema.
 
     Args:

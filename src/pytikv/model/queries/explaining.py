@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.plans import QueryPlan, described
 from pytikv.model.queries.planning.projection import Projection, projection_of
 from pytikv.model.queries.running.executor import Finish, RowPages
 from pytikv.model.rows.by_key import Rows
-
-R = TypeVar("R")
 
 
 class Explanation(str):
@@ -29,7 +25,7 @@ class Explanation(str):
     """The rows that met all conditions. None if the query did not run."""
 
 
-def explain_plan(rows: Rows[R], plan: QueryPlan, query: Query) -> Explanation:
+def explain_plan[R](rows: Rows[R], plan: QueryPlan, query: Query) -> Explanation:
     """Describe a plan without running it."""
     tree = plan.choices and plan.choices(frozenset())
     node = plan if tree is None else tree.root
@@ -38,7 +34,7 @@ def explain_plan(rows: Rows[R], plan: QueryPlan, query: Query) -> Explanation:
     return _explanation(described(node) + _further_filters(rows, query), rows, plan)
 
 
-async def explain_run(txn: Reader, rows: Rows[R], plan: QueryPlan, query: Query, finish: Finish) -> Explanation:
+async def explain_run[R](txn: Reader, rows: Rows[R], plan: QueryPlan, query: Query, finish: Finish) -> Explanation:
     """Run a query, discard its rows, and describe what it has read."""
     pages = RowPages(txn, rows, plan, query)
     by_table = pages.reads.rows_read = {rows.schema.name: 0}
@@ -56,7 +52,7 @@ async def explain_run(txn: Reader, rows: Rows[R], plan: QueryPlan, query: Query,
     return found
 
 
-def _paths_text(rows: Rows[R], pages: RowPages[R], query: Query) -> str:
+def _paths_text[R](rows: Rows[R], pages: RowPages[R], query: Query) -> str:
 
     used = [run for run in pages.runs if run.is_used]
     texts = [_path_text(rows, run.plan, query, run.projection) for run in used]
@@ -69,21 +65,21 @@ def _paths_text(rows: Rows[R], pages: RowPages[R], query: Query) -> str:
     return text
 
 
-def _path_text(rows: Rows[R], plan: QueryPlan, query: Query, projection: Projection) -> str:
+def _path_text[R](rows: Rows[R], plan: QueryPlan, query: Query, projection: Projection) -> str:
     text = plan.describe() + _further_filters(rows, query)
     if plan.index is not None:
         text += f"; {'entries alone' if projection.from_entries else 'rows'} are read"
     return text
 
 
-def _further_filters(rows: Rows[R], query: Query) -> str:
+def _further_filters[R](rows: Rows[R], query: Query) -> str:
     text = ", filtered by a function" if query.where is not None else ""
     if rows.schema.expires is not None:
         text += ", without expired rows"
     return text
 
 
-def _explanation(text: str, rows: Rows[R], plan: QueryPlan) -> Explanation:
+def _explanation[R](text: str, rows: Rows[R], plan: QueryPlan) -> Explanation:
     found = Explanation(text)
     found.table, found.index_name = rows.schema.name, plan.index_name
     return found

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Coroutine, Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from pytikv.client.txn.blocking.client import Snapshot, Transaction
 from pytikv.client.txn.for_tables.access import Reader, core_of, is_observed
@@ -34,7 +34,6 @@ if TYPE_CHECKING:
     from pytikv.model.queries.cursors import Cursors
     from pytikv.model.queries.running.grouping import Grouping
 
-R = TypeVar("R")
 
 _NextPage = Callable[[], Coroutine[object, None, Sequence[object]]]
 
@@ -44,14 +43,14 @@ async def as_they_are(_: Reads, rows: Sequence[Any]) -> Sequence[Any]:
     return rows
 
 
-class Page(NamedTuple, Generic[R]):
+class Page[R](NamedTuple):
     """The rows of one page, and the cursor for the next one (None after the last page)."""
 
     rows: list[R]
     cursor: str | None
 
 
-class Queries(Generic[R]):
+class Queries[R]:
     """Plans and runs the queries of one table. Threads may share it. `secret` signs its cursors."""
 
     def __init__(self, rows: Rows[R], secret: bytes, *, is_read_only: bool = False) -> None:

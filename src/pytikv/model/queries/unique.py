@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import itertools
 from collections.abc import Collection, Mapping, Sequence
-from typing import TypeVar
 
 from pytikv.client.txn.for_tables.access import Reader, read_ahead, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -19,10 +18,8 @@ from pytikv.model.rows.hooks import read_ahead_to_write
 from pytikv.model.storage.layout import EncodedKey, given_key
 from pytikv.model.storage.table_schema import IndexSchema
 
-R = TypeVar("R")
 
-
-async def row_by(txn: Reader, rows: Rows[R], types: FieldTypes[R], fields: Mapping[str, object]) -> R | None:
+async def row_by[R](txn: Reader, rows: Rows[R], types: FieldTypes[R], fields: Mapping[str, object]) -> R | None:
     """Return the row that has the values `fields` in a unique index, or None. Raises RowError and SchemaError."""
     if fields.keys() == set(rows.schema.key_fields):
         return await rows.get(txn, _key(rows, fields))
@@ -51,7 +48,7 @@ async def row_by(txn: Reader, rows: Rows[R], types: FieldTypes[R], fields: Mappi
     return None
 
 
-async def row_by_for_update(
+async def row_by_for_update[R](
     txn: AsyncTransaction, rows: Rows[R], types: FieldTypes[R], fields: Mapping[str, object]
 ) -> R | None:
     """Like `row_by`, but lock the unique entry and the row."""
@@ -74,7 +71,7 @@ async def row_by_for_update(
     return None
 
 
-async def renew_beside_entries(
+async def renew_beside_entries[R](
     txn: Reader, last: Rows[R], types: FieldTypes[R], fields: Mapping[str, object], *, is_to_write: bool
 ) -> None:
     """Renew the catalog lease, and at the same time prefetch the unique entries for `fields`.
@@ -92,7 +89,7 @@ async def renew_beside_entries(
         await last.bindings.renew_beside(txn, read_ahead(txn, keys))
 
 
-def _as_parts(rows: Rows[R], types: FieldTypes[R], fields: Mapping[str, object]) -> Mapping[str, object]:
+def _as_parts[R](rows: Rows[R], types: FieldTypes[R], fields: Mapping[str, object]) -> Mapping[str, object]:
     """Translate `fields` into the computed values of a unique index over them, such as `email.lower()`.
 
     Return `fields` unchanged if a unique index has exactly these fields, or if none is computed from them.
@@ -109,7 +106,7 @@ def _as_parts(rows: Rows[R], types: FieldTypes[R], fields: Mapping[str, object])
     return {name: _part(types, Term.parse(name), fields) for name in computed[0].fields}
 
 
-def _part(types: FieldTypes[R], term: Term, fields: Mapping[str, object]) -> object:
+def _part[R](types: FieldTypes[R], term: Term, fields: Mapping[str, object]) -> object:
     value = fields[term.field]
     if value is None or term.is_field:
         return value
@@ -123,11 +120,13 @@ def _is_partial(index: IndexSchema) -> bool:
     return index.where is not None
 
 
-def _key(rows: Rows[R], fields: Mapping[str, object]) -> object:
+def _key[R](rows: Rows[R], fields: Mapping[str, object]) -> object:
     return given_key(tuple([fields[name] for name in rows.schema.key_fields]))
 
 
-def unique_keys(rows: Rows[R], types: FieldTypes[R], index: IndexSchema, fields: Mapping[str, object]) -> list[bytes]:
+def unique_keys[R](
+    rows: Rows[R], types: FieldTypes[R], index: IndexSchema, fields: Mapping[str, object]
+) -> list[bytes]:
     """Return the possible keys of the entry of `index` for `fields`. A loose number has one for each class."""
     choices = []
     for name in index.fields:
@@ -147,7 +146,7 @@ def _keys(kind: ValueType, value: object, *, is_text: bool) -> Sequence[object]:
     return (value,)
 
 
-async def _unique_index(txn: Reader, rows: Rows[R], fields: Mapping[str, object]) -> IndexSchema:
+async def _unique_index[R](txn: Reader, rows: Rows[R], fields: Mapping[str, object]) -> IndexSchema:
     indexes = unique_indexes(rows, fields)
     if len(indexes) == 1 and rows.catalog.may_search(txn, indexes[0].name):
         return indexes[0]
@@ -160,7 +159,7 @@ async def _unique_index(txn: Reader, rows: Rows[R], fields: Mapping[str, object]
     return index
 
 
-def unique_indexes(rows: Rows[R], fields: Collection[str]) -> list[IndexSchema]:
+def unique_indexes[R](rows: Rows[R], fields: Collection[str]) -> list[IndexSchema]:
     """Return the unique indexes over exactly `fields`. Raises RowError if there is none."""
     found = rows.layout.unique_by_fields.get(frozenset(fields))
     if found is None:
@@ -171,7 +170,7 @@ def unique_indexes(rows: Rows[R], fields: Collection[str]) -> list[IndexSchema]:
     return found
 
 
-async def built_index(txn: Reader, rows: Rows[R], indexes: Sequence[IndexSchema]) -> IndexSchema:
+async def built_index[R](txn: Reader, rows: Rows[R], indexes: Sequence[IndexSchema]) -> IndexSchema:
     """Return one of `indexes` that is built, preferring a full index to a partial one. Raises SchemaError."""
     found = sorted(indexes, key=_is_partial)
     for index in found[:-1]:
@@ -182,7 +181,7 @@ async def built_index(txn: Reader, rows: Rows[R], indexes: Sequence[IndexSchema]
     return found[-1]
 
 
-async def _has_entry(
+async def _has_entry[R](
     txn: Reader, rows: Rows[R], index: IndexSchema, entry_key: bytes, key: tuple[object, ...], row: R
 ) -> bool:
     """Return True if `row` still has the entry `entry_key`. Otherwise report the stale entry to the catalog."""

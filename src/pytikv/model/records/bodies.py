@@ -6,7 +6,7 @@ import contextlib
 import functools
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from google.protobuf.message import DecodeError, EncodeError, Message
 
@@ -21,7 +21,6 @@ from pytikv.model.records.renames import resolved, stored_renames, with_old_name
 if TYPE_CHECKING:
     from pytikv.model.records.pydantic_values import ModelForm
 
-R = TypeVar("R")
 
 _Decoders = tuple[Callable[[bytes], Any], dict[str, Callable[[bytes], Any]]]
 """The decoder of whole records, and one for each field."""
@@ -33,7 +32,7 @@ REFUSALS: Final = (TypeError, ValueError, OverflowError, RecursionError, EncodeE
 """The errors that codecs raise for unsupported values and invalid bytes. msgspec.EncodeError becomes ValueError."""
 
 
-class Body(ABC, Generic[R]):
+class Body[R](ABC):
     """Encodes and decodes the bodies of one codec. Methods raise `REFUSALS`.
 
     `typed` and `encode_whole` are fast paths, or None. `typed` decodes a body that has exactly the fields of the class.
@@ -100,7 +99,7 @@ class Body(ABC, Generic[R]):
         return after  # protobuf messages keep unknown fields themselves
 
 
-class _MapBody(Body[R]):
+class _MapBody[R](Body[R]):
     """Maps by field name, in JSON or MessagePack."""
 
     def __init__(self, records: Records[R], codec: str) -> None:
@@ -317,7 +316,7 @@ class _MapBody(Body[R]):
         return found
 
 
-class _ProtobufBody(Body[R]):
+class _ProtobufBody[R](Body[R]):
     """Bodies that are protobuf messages. The concatenated bodies of a row decode as one message."""
 
     def __init__(self, records: Records[R]) -> None:
@@ -349,6 +348,6 @@ class _ProtobufBody(Body[R]):
         return self.encode(self.decode([body], renamed), names, True)
 
 
-def body_of(records: Records[R], codec: str) -> Body[R]:
+def body_of[R](records: Records[R], codec: str) -> Body[R]:
     """Return the `Body` that implements `codec` for a class. Raises SchemaError if the codec cannot store it."""
     return _ProtobufBody(records) if codec == "protobuf" else _MapBody(records, codec)

@@ -22,7 +22,7 @@ import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from pytikv._support.dates import datetime
 from pytikv.calls.iterators import take_all
@@ -41,10 +41,8 @@ from pytikv.settings.kinds import FOR_TIMEOUT
 if TYPE_CHECKING:
     from pytikv.model.records.pydantic_values import ModelForm
 
-R = TypeVar("R")
 
-
-class Records(ABC, Generic[R]):
+class Records[R](ABC):
     """Inspects, checks and copies the records of one table, whichever library defines their class. Immutable."""
 
     default_codec = "json"

@@ -22,7 +22,7 @@ import itertools
 import operator
 import warnings
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from pytikv._support.interrupts import pass_interrupt
 from pytikv.introspection.libraries import pydantic_decorators
@@ -32,10 +32,8 @@ from pytikv.model.records.classes import Records
 from pytikv.model.records.equality import Change, Comparer, comparer_of, is_kept
 from pytikv.model.records.framing import CODECS, Framing
 
-R = TypeVar("R")
 
-
-class RowCodec(Framing[R]):
+class RowCodec[R](Framing[R]):
     """The codec of one table. Thread-safe.
 
     `codec` is ``json``, ``msgpack`` or ``protobuf``. `version` is the schema version. Raises SchemaError if the codec

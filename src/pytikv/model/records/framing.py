@@ -13,14 +13,12 @@ most `MAX_VALUE_BYTES`.
 from __future__ import annotations
 
 import functools
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from pytikv.codec.envelope import EnvelopeError, read_varint, varint
 from pytikv.errors import ConfigError
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.records.classes import Records
-
-R = TypeVar("R")
 
 VERSION: Final = "@version"
 """The key under which a row that is read without its class, in stored form, shows its schema version."""
@@ -44,7 +42,7 @@ def codec_of(value: bytes) -> str | None:
     return None
 
 
-class Framing(Generic[R]):
+class Framing[R]:
     """Adds and removes the frames of one table's values. Raises SchemaError for a wrong codec or version."""
 
     def __init__(self, records: Records[R], codec: str, version: int, *, compress: bool, plain: bool) -> None:

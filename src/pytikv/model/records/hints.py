@@ -8,15 +8,13 @@ import enum
 import types
 import typing
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pytikv._support.dates import unfrozen
 from pytikv.introspection.libraries import is_model as is_model
 from pytikv.introspection.libraries import is_pydantic_dataclass as is_pydantic_dataclass
 from pytikv.introspection.libraries import pydantic_fields
 from pytikv.introspection.libraries import resolved_hints as resolved_hints
-
-T = TypeVar("T")
 
 _WRAPPERS: Final = (typing.Annotated, typing.Final, typing.Required, typing.NotRequired)
 _DATA_MODULES: Final = frozenset(
@@ -30,7 +28,7 @@ class _Cache(dict[Any, Any]):
         return _Cache, ()  # a class that is pickled by value does not take its cache along
 
 
-def per_class(make: Callable[..., T]) -> Callable[..., T]:
+def per_class[T](make: Callable[..., T]) -> Callable[..., T]:
     """Decorate a function whose first argument is a record class, to cache its results.
 
     The cache is stored on the class, as msgspec does. A global cache would keep the class alive, and with it the module

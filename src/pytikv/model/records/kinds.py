@@ -11,7 +11,7 @@ import warnings
 from abc import abstractmethod
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import cached_property
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pytikv._support.interrupts import pass_interrupt
 from pytikv.introspection.libraries import PYDANTIC_EXTRAS, pydantic_decorators, pydantic_extras
@@ -30,7 +30,6 @@ from pytikv.model.records.values import NO_TABLE
 # may also change a field by itself, as a constructor does that hashes a password. It then does so without any change
 # too, which tells the two cases apart.
 
-R = TypeVar("R")
 
 REJECTIONS: Final = (TypeError, ValueError, LookupError, AttributeError)
 """The errors that a class's own code may raise for a value that it rejects."""
@@ -39,7 +38,7 @@ _KEPT_UPDATES: Final = 64
 _Unnamed = tuple[list[str], Callable[[Any], tuple[Any, ...]]]
 
 
-class ReconstructedRecords(Records[R]):
+class ReconstructedRecords[R](Records[R]):
     """Records that are updated by constructing a new instance, so that the class validates the change."""
 
     def replace(self, record: R, changes: Mapping[str, Any]) -> R:
@@ -145,7 +144,7 @@ class ReconstructedRecords(Records[R]):
         return [self._assigned]
 
 
-def _probe_copy(record: R) -> R:
+def _probe_copy[R](record: R) -> R:
     """Return a deep copy of `record`, or the record itself if it cannot be copied, as when it holds a lock."""
     with contextlib.suppress(TypeError):
         return copy.deepcopy(record)
@@ -164,7 +163,7 @@ def _differing(one: Any, other: Any, names: Iterable[str]) -> list[str]:
 # --- kinds ------------------------------------------------------------------------------------------------------------
 
 
-class _Dataclass(ReconstructedRecords[R]):
+class _Dataclass[R](ReconstructedRecords[R]):
     @cached_property
     def _non_init(self) -> frozenset[str]:
         """The fields with `init=False`, which must be set after construction."""
@@ -184,7 +183,7 @@ class _Dataclass(ReconstructedRecords[R]):
         return self.create(values)
 
 
-class _PydanticDataclass(_Dataclass[R]):
+class _PydanticDataclass[R](_Dataclass[R]):
     checks_itself = True
 
     def create(self, values: dict[str, Any]) -> R:
@@ -198,7 +197,7 @@ class _PydanticDataclass(_Dataclass[R]):
         return typing.cast("R", builder_of(self.cls).restore(self.values(record, self.fields)))
 
 
-class _Struct(ReconstructedRecords[R]):
+class _Struct[R](ReconstructedRecords[R]):
     def with_field(self, record: R, name: str, value: object) -> R:
         import msgspec
 
@@ -212,7 +211,7 @@ class _Struct(ReconstructedRecords[R]):
         return msgspec.structs.replace(record, **changes)  # type: ignore[type-var]  # this kind of record is a struct
 
 
-class _Pydantic(ReconstructedRecords[R]):
+class _Pydantic[R](ReconstructedRecords[R]):
     checks_itself = True
 
     def __init__(self, view: ClassView, table: str, codec: str) -> None:
@@ -315,7 +314,7 @@ def _lacks_foreign_key(record: Any, name: str) -> bool:
     return any(getattr(holder, field, ...) is None for holder in holders for field in fields)
 
 
-class _Protobuf(Records[R]):
+class _Protobuf[R](Records[R]):
     default_codec = "protobuf"
     checks_itself = True
 
@@ -361,7 +360,7 @@ _VIEWS: Final[dict[str, type[Records[Any]]]] = {"dataclass": _Dataclass, "struct
 _KINDS: Final = "a dataclass, a msgspec Struct, a pydantic model or a generated protobuf message"
 
 
-def records_of(cls: type[R], table: str, codec: str = "json") -> Records[R]:
+def records_of[R](cls: type[R], table: str, codec: str = "json") -> Records[R]:
     """Return the `Records` for a table's class. Raises SchemaError if that kind of class is not supported."""
     if not isinstance(cls, type):
         raise SchemaError(f"{_caller(table)}: cls must be {_KINDS}, not {shown(cls)}")

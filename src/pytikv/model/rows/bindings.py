@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import weakref
 from collections.abc import Callable, Coroutine, Sequence
-from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from pytikv.calls.current import import_for_call
 from pytikv.client.txn.backend.interface import TxnBackend
@@ -32,9 +32,6 @@ class _Rows(Protocol):
     awaits_schema: bool
 
 
-T = TypeVar("T", bound=_Rows)
-T_co = TypeVar("T_co", covariant=True)
-
 _MAX_SCHEMAS: Final = 16
 """The most `Rows` objects that a table caches. An automatic schema takes two."""
 _STORE_ATTEMPTS: Final = 8
@@ -43,10 +40,10 @@ _STORE_CALLS: Final = 16
 """About how many reads and commits store a schema. With a single timeout for all, a slow link would never finish."""
 
 
-class AutomaticSchemas(Protocol[T_co]):
+class AutomaticSchemas[T](Protocol):
     """Stores and extends the schema of a table that has no migrations; see `binding.automatic.first_use`."""
 
-    def bind(self, stored: StoredSchema, row: CatalogRow) -> T_co:
+    def bind(self, stored: StoredSchema, row: CatalogRow) -> T:
         """Return the class's `Rows` for the automatic schema `stored`, which the class may need to extend."""
         ...
 
@@ -66,7 +63,7 @@ def _cache_key(row: CatalogRow) -> str:
     return f"{row.schema} automatic {row.missing()}" if row.is_automatic else row.schema
 
 
-class Bindings(Generic[T]):
+class Bindings[T: _Rows]:
     """Caches a declared table's `Rows` for each stored schema. Threads and tasks may share it.
 
     `bind` creates a `Rows`, and raises SchemaError if the class does not fit. It gets None if no schema is stored.

@@ -10,7 +10,7 @@ import functools
 import itertools
 import operator
 from collections.abc import Callable, Collection, Iterable, Sequence
-from typing import Any, Final, Generic, NamedTuple, TypeVar, cast
+from typing import Any, Final, NamedTuple, cast
 
 from pytikv._support.dates import datetime
 from pytikv.client.txn.backend.interface import TxnBackend
@@ -45,12 +45,11 @@ from pytikv.model.storage.table_schema import DeclaredTable
 
 __all__ = ["NewRow", "Reader", "Rows"]
 
-R = TypeVar("R")
 
 _value_of: Final = operator.itemgetter(1)
 
 
-class Rows(Generic[R]):
+class Rows[R]:
     """Reads and writes one table through one class and schema. Reads skip expired rows.
 
     `ids`, `revision` and `updated` are as in `Table`.

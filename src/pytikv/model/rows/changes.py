@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import operator
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from pytikv.errors import TransactionTooLarge
 from pytikv.model.errors import RowError, RowExists, shown
@@ -13,8 +13,6 @@ from pytikv.model.rows.new_rows import Encoder, NewRow
 from pytikv.model.schema.catalog.write_plans import WritePlan
 from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import StoredRow
-
-R = TypeVar("R")
 
 PUT, INSERT, UPDATE, DELETE = "put", "insert", "update", "delete"
 PROGRAM: Final = "program"
@@ -24,7 +22,7 @@ UPKEEP: Final = "upkeep"
 _is_exclusive: Final = operator.attrgetter("is_exclusive")
 
 
-class RowChange(Generic[R]):
+class RowChange[R]:
     """One row of a write, with its old and new state. Defaults are class attributes, to keep creation cheap."""
 
     given: Any = None
@@ -78,7 +76,7 @@ class RowChange(Generic[R]):
         self.before, self.deletes, self.kept, self.claims = before, held, kept, claims
 
 
-class Write(Generic[R]):
+class Write[R]:
     """One write to one table. `kind`, `source`, `records` and `options` are the request; the pipeline adds the rest."""
 
     class Options(NamedTuple):
@@ -204,7 +202,7 @@ Stamp = Callable[[Write[Any], Any], Any]
 Rule = Callable[[Write[Any]], None]
 
 
-def apply_updates(write: Write[R], limit_bytes: int | None = None, may_omit_entries: bool = False) -> None:
+def apply_updates[R](write: Write[R], limit_bytes: int | None = None, may_omit_entries: bool = False) -> None:
     """Compute the new rows of an update from the old ones, and remove the rows that `compute` does not change.
 
     Raises TransactionTooLarge as soon as the rows exceed `limit_bytes`, since all of them may not fit into memory. With
@@ -238,7 +236,7 @@ def apply_updates(write: Write[R], limit_bytes: int | None = None, may_omit_entr
     write.rows = changed
 
 
-def _written_bytes(write: Write[R], old: StoredRow, new: NewRow[R]) -> int:
+def _written_bytes[R](write: Write[R], old: StoredRow, new: NewRow[R]) -> int:
     """Return a lower bound of the bytes that updating `old` to `new` writes. Unchanged entries are not written."""
     if write.encoder.schema.groups:
         size_bytes = sum([len(new.puts[place]) for place in write.encoder.stored.places(new.encoded_key)])
@@ -253,7 +251,7 @@ def _written_bytes(write: Write[R], old: StoredRow, new: NewRow[R]) -> int:
     return size_bytes
 
 
-def revise(write: Write[R], rules: Iterable[Rule]) -> list[NewRow[R]]:
+def revise[R](write: Write[R], rules: Iterable[Rule]) -> list[NewRow[R]]:
     """Let `rules` correct or refuse the new rows, and then keep only the last row for each key in `write`.
 
     Return all new rows in the order of the request, including those that a later one replaces.
@@ -272,7 +270,7 @@ def revise(write: Write[R], rules: Iterable[Rule]) -> list[NewRow[R]]:
     return requested
 
 
-def _refuse_existing(write: Write[R]) -> None:
+def _refuse_existing[R](write: Write[R]) -> None:
     taken = set()
     for row in write.rows:
         if row.new is not None and (row.row_key in taken or (row.old is not None and not row.is_expired)):
@@ -282,13 +280,13 @@ def _refuse_existing(write: Write[R]) -> None:
         taken.add(row.row_key)
 
 
-def follow_write_plan(write: Write[R]) -> None:
+def follow_write_plan[R](write: Write[R]) -> None:
     """Give the new rows the entries for the indexes in the write plan, instead of those for the declared indexes."""
     for row, new in write.written():
         row.new = write.encoder.with_entries(new, write.write_plan.layout)
 
 
-def decide(write: Write[R], rules: Iterable[Rule]) -> dict[bytes, bytes | None]:
+def decide[R](write: Write[R], rules: Iterable[Rule]) -> dict[bytes, bytes | None]:
     """Let `rules` check the final rows, and return all pairs to put or delete (None).
 
     Only the end result is checked, so the rows of one write can exchange their unique values.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import backend_of
@@ -15,8 +15,6 @@ from pytikv.model.rows.hooks import Pending, WriteHook
 from pytikv.model.rows.id_blocks import IdBlocks
 from pytikv.model.storage.table_schema import DeclaredTable
 
-R = TypeVar("R")
-
 
 class IdSequence(Protocol):
     """A `Sequence`. Tables cannot import that class, because the package `patterns` imports them."""
@@ -24,7 +22,7 @@ class IdSequence(Protocol):
     blocks: IdBlocks
 
 
-class Ids(WriteHook, Generic[R]):
+class Ids[R](WriteHook):
     """The write hook that gives new records their ids from a sequence. The id is the last field of the key."""
 
     sees_records = False
@@ -107,7 +105,7 @@ class Ids(WriteHook, Generic[R]):
                 )
 
 
-def _taken(rows: list[RowChange[R]]) -> list[int]:
+def _taken[R](rows: list[RowChange[R]]) -> list[int]:
     """Return the list positions of the `rows` whose new id belongs to a stored row or to another row of the write."""
     new, given = [], set()
     for at, row in enumerate(rows):

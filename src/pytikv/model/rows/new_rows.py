@@ -8,7 +8,7 @@ import dataclasses
 import operator
 import types
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import Any, Final, Generic, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from pytikv.client.txn.state.buffer import MAX_KEY_BYTES
 from pytikv.model.errors import RowError, shown
@@ -17,8 +17,6 @@ from pytikv.model.records.codecs import RowCodec
 from pytikv.model.schema.catalog.write_plans import WritePlan
 from pytikv.model.storage.layout import Entry, Layout, given_key
 from pytikv.model.storage.stored_rows import StoredRow, StoredRows, stored_row
-
-R = TypeVar("R")
 
 MAX_KEY: Final = MAX_KEY_BYTES - 256
 """Size limit of stored keys. The difference leaves room for the name of a group and the shard."""
@@ -29,7 +27,7 @@ Seen = Mapping[bytes, bytes | None]
 
 
 @dataclasses.dataclass(slots=True)
-class NewRow(Generic[R]):
+class NewRow[R]:
     """An encoded row to write. `puts` has all pairs to store: the values of the row, and its index entries."""
 
     record: R
@@ -85,7 +83,7 @@ class Recoder(Protocol):
         ...
 
 
-class Encoder(Generic[R]):
+class Encoder[R]:
     """Validates the records of one table, and encodes them as rows with their index entries."""
 
     def __init__(self, records: Records[R], codec: RowCodec[R], layout: Layout, stored: StoredRows[R]) -> None:

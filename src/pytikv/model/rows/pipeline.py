@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 from pytikv.client.txn.for_tables.access import (
     backend_of,
@@ -42,8 +42,6 @@ from pytikv.model.schema.catalog.row import CatalogRow
 from pytikv.model.schema.catalog.table_catalog import Catalog
 from pytikv.model.schema.catalog.write_plans import WritePlan
 
-R = TypeVar("R")
-
 
 class WritePipeline:
     """Runs the writes of one table through their phases, and calls its write hooks. Threads and tasks may share it."""
@@ -73,7 +71,7 @@ class WritePipeline:
             phases = self.phases = self._new_phases(write_plan)
         return phases
 
-    async def run(self, txn: AsyncTransaction, write: Write[R], within: Pending | None = None) -> list[NewRow[R]]:
+    async def run[R](self, txn: AsyncTransaction, write: Write[R], within: Pending | None = None) -> list[NewRow[R]]:
         """Run `write`, and return its new rows. With `within`, the changes are left for that call to apply."""
         if not write.rows and not write.records:
             return []
@@ -136,7 +134,7 @@ class WritePipeline:
             await pending.apply()
         return new_rows
 
-    async def renew(self, write: Write[R], pending: Pending) -> None:
+    async def renew[R](self, write: Write[R], pending: Pending) -> None:
         """If the lease is due, renew it while prefetching what `write` would first read under the previous view."""
         txn = pending.txn
         # The encoded rows of a batch can be adapted to another schema only once.
@@ -156,7 +154,7 @@ class WritePipeline:
         await self._bindings.renew_beside(txn, read_ahead_to_write(txn, [*keys, *ahead]), children)
         await self._bindings.on(txn)
 
-    async def _as_guess(self, write: Write[R], writer: Any, pending: Pending) -> Write[R]:
+    async def _as_guess[R](self, write: Write[R], writer: Any, pending: Pending) -> Write[R]:
         """Return a copy of `write` for predicting its first read. This also encodes the original's records."""
         if write.records:
             if writer.encoder is not write.encoder:
@@ -167,7 +165,7 @@ class WritePipeline:
         guess.encoder, guess.write_plan = writer.encoder, self.phases.write_plan
         return guess
 
-    def first_keys(self, txn: AsyncTransaction, write: Write[R]) -> tuple[list[bytes], list[bytes]]:
+    def first_keys[R](self, txn: AsyncTransaction, write: Write[R]) -> tuple[list[bytes], list[bytes]]:
         """Return the keys that `write` will probably read first, and those that it would prefetch with them."""
         if write.write_plan.layout is not write.encoder.layout:
             # The hooks expect the entries of the write plan. The original write keeps its rows, as the plan may change.
@@ -177,7 +175,7 @@ class WritePipeline:
         phases = self._phases_for(write.write_plan)
         return _first_keys(txn, write, phases), [] if txn.is_pessimistic else write.keys_ahead()
 
-    async def _read(self, write: Write[R], phases: Phases, pending: Pending) -> None:
+    async def _read[R](self, write: Write[R], phases: Phases, pending: Pending) -> None:
         """Read the old rows and the hooks' keys in one request. For an update, also compute the new rows."""
         keys = _first_keys(pending.txn, write, phases)
         if write.options.may_assume_new and await _may_skip_read(pending.txn, write, keys):
@@ -206,7 +204,7 @@ class WritePipeline:
             may_omit_entries = phases.may_omit_entries and is_declared and not write.is_pessimistic
             apply_updates(write, write_limit_bytes(pending.txn), may_omit_entries)
 
-    async def unread(self, txn: AsyncTransaction, write: Write[R]) -> dict[bytes, bytes | None]:
+    async def unread[R](self, txn: AsyncTransaction, write: Write[R]) -> dict[bytes, bytes | None]:
         """Return the pairs of a put, assuming that none of its rows exists. Raises KeyExists if a hook needs a read."""
         write.start_ts, write.write_plan = txn.start_ts, await self._catalog.write_plan(txn)
         phases = self._phases_for(write.write_plan)
@@ -270,7 +268,7 @@ def _are_only_new_ids(write: Write[Any], keys: Iterable[bytes], pending: Pending
     return all(key in row_keys and not has_written(pending.txn, key) for key in keys)
 
 
-def _decode_records(write: Write[R], rules: Iterable[WriteHook]) -> None:
+def _decode_records[R](write: Write[R], rules: Iterable[WriteHook]) -> None:
     """If hooks need a batch's records, decode them again, since the application may have changed them after `put`."""
     encoder = write.encoder
     is_needed = (write.write_plan.layout is not encoder.layout and encoder.is_direct) or any(

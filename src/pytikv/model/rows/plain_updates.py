@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import operator
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from pytikv.client.txn.for_tables.access import write_all
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -19,14 +19,12 @@ from pytikv.model.rows.changes import UPDATE, Write
 from pytikv.model.rows.expiry import is_expired, time_at
 from pytikv.model.schema.catalog.write_plans import WritePlan
 
-R = TypeVar("R")
-
 Changes = Mapping[str, Any]
 
 _SCALARS: Final = frozenset({type(None), bool, int, float, str, bytes})
 
 
-class PlainUpdates(Generic[R]):
+class PlainUpdates[R]:
     """Makes the plain updates in one transaction of a job."""
 
     def __init__(self, rows: Rows[R], txn: AsyncTransaction) -> None:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from pytikv._support.dates import datetime
 from pytikv.model.errors import RowError, SchemaError, StaleRow, shown
@@ -185,10 +185,8 @@ def _fault(field: object, schema: DeclaredTable, records: Records[Any]) -> str:
 #
 # An expired row counts as deleted. A row that takes its place still gets a higher revision.
 
-R = TypeVar("R")
 
-
-class Revisions(WriteHook, Generic[R]):
+class Revisions[R](WriteHook):
     """The write hook that increments the field of `revision=`, and refuses stale records."""
 
     judges_puts = True
@@ -267,7 +265,7 @@ class Revisions(WriteHook, Generic[R]):
         )
 
 
-def _replaces_nothing(write: Write[R], row: RowChange[R], new: NewRow[R]) -> bool:
+def _replaces_nothing[R](write: Write[R], row: RowChange[R], new: NewRow[R]) -> bool:
     """Return True if the loaded row `new` is not stored yet, or an earlier attempt of its load has stored it."""
     if row.old is None:
         return True

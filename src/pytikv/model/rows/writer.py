@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from typing import Any, Final, Generic, TypeVar, cast
+from typing import Any, Final, cast
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.batches.record_batches import Item, Operation
@@ -24,13 +24,12 @@ from pytikv.model.schema.catalog.table_catalog import Catalog
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.stored_rows import StoredRow
 
-R = TypeVar("R")
 Compute = Callable[[Any], Mapping[str, Any] | None]
 _SCALARS: Final = frozenset({type(None), bool, int, float, str, bytes})
 _UNREAD: Final = Write.Options(may_assume_new=True)
 
 
-class Writer(Generic[R]):
+class Writer[R]:
     """Writes the rows of one table. Each call is atomic. With `within`, a write becomes part of another call."""
 
     def __init__(

@@ -20,7 +20,7 @@ from __future__ import annotations
 import contextlib
 import functools
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Sequence
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from pytikv.calls.iterators import take_all
 from pytikv.calls.outcome import counted, uncounted
@@ -52,15 +52,13 @@ from pytikv.model.errors import shown
 from pytikv.model.storage.table_schema import DeclaredTable
 from pytikv.observe.tables import METHOD_PREFIX
 
-T = TypeVar("T")
-
 BlockingReader = Transaction | Snapshot
 AsyncReader = AsyncTransaction | AsyncSnapshot
 Readable = Transaction | Snapshot | TransactionClient
 AsyncReadable = AsyncTransaction | AsyncSnapshot | AsyncTransactionClient
 Writable = Transaction | TransactionClient
 AsyncWritable = AsyncTransaction | AsyncTransactionClient
-Work = Callable[..., Coroutine[Any, Any, T]]
+type Work[T] = Callable[..., Coroutine[Any, Any, T]]
 
 # `isinstance` is faster with tuples than with unions.
 _BLOCKING: Final = (Transaction, Snapshot)
@@ -124,7 +122,7 @@ def refuse_snapshot(operation: str, txn: object) -> None:
         raise WrongType(f"a snapshot is read-only, and {operation} needs a transaction: use db.begin() or db.run")
 
 
-def listed(name: str, values: Iterable[T]) -> tuple[T, ...]:
+def listed[T](name: str, values: Iterable[T]) -> tuple[T, ...]:
     """Return the argument `name` as a tuple. Raises WrongType for a string, bytes or a value that is not iterable."""
     # Tuples and lists come first, because the check for an abstract class is slow.
     if isinstance(values, (str, bytes, bytearray)) or not isinstance(values, (tuple, list, Iterable)):
@@ -132,7 +130,7 @@ def listed(name: str, values: Iterable[T]) -> tuple[T, ...]:
     return tuple(take_all(values))
 
 
-def in_transaction(txn: object, work: Work[T], *args: object, intent: Intent = READS) -> Any:
+def in_transaction[T](txn: object, work: Work[T], *args: object, intent: Intent = READS) -> Any:
     """Run `work(reader, *args)` in the transaction or snapshot `txn`. A client gets a new snapshot."""
     reader = _reader_of(txn)
     if isinstance(reader, AsyncTransaction):
@@ -143,7 +141,7 @@ def in_transaction(txn: object, work: Work[T], *args: object, intent: Intent = R
     return rt.run(work(core, *args))
 
 
-def in_client(db: object, work: Work[T], *args: object) -> Any:
+def in_client[T](db: object, work: Work[T], *args: object) -> Any:
     """Run `work(client, *args)`. An error reports whether any of its transactions committed (`calls.outcome`)."""
     if isinstance(db, TransactionClient):
         return runtime_of(db).run(counted(work, core_of(db), *args))
@@ -152,14 +150,14 @@ def in_client(db: object, work: Work[T], *args: object) -> Any:
     raise WrongType(f"the first argument must be a transaction client, not {type(db).__name__}")
 
 
-def iterate_blocking(owner: Readable, next_page: Work[Sequence[T]]) -> Iterator[T]:
+def iterate_blocking[T](owner: Readable, next_page: Work[Sequence[T]]) -> Iterator[T]:
     """Yield the rows of each page that `next_page` returns, until a page is empty. `owner` supplies the runtime."""
     run = runtime_of(owner).run
     while page := run(next_page()):
         yield from page
 
 
-async def iterate_async(owner: AsyncReadable, next_page: Work[Sequence[T]]) -> AsyncIterator[T]:
+async def iterate_async[T](owner: AsyncReadable, next_page: Work[Sequence[T]]) -> AsyncIterator[T]:
     """Like `iterate_blocking`. In a transaction, each page waits for the earlier calls of other tasks."""
     while page := await (in_order(owner, next_page) if isinstance(owner, AsyncTransaction) else next_page()):
         for row in page:
@@ -169,7 +167,7 @@ async def iterate_async(owner: AsyncReadable, next_page: Work[Sequence[T]]) -> A
 # --- operations of a table --------------------------------------------------------------------------------------------
 
 
-def reading(table: DeclaredTable, operation: str, txn: object, work: Work[T], *args: object) -> Any:
+def reading[T](table: DeclaredTable, operation: str, txn: object, work: Work[T], *args: object) -> Any:
     """Run the read `work(reader, *args)`, and record it as `operation` of `table`. A client gets a new snapshot."""
     if isinstance(txn, _BLOCKING):
         core, rt, is_recorded = unwrap(txn)
@@ -190,12 +188,12 @@ def reading(table: DeclaredTable, operation: str, txn: object, work: Work[T], *a
     return runtime_of(txn).run(running) if isinstance(txn, TransactionClient) else running
 
 
-def reading_long(table: DeclaredTable, operation: str, txn: object, work: Work[T], *args: object) -> Any:
+def reading_long[T](table: DeclaredTable, operation: str, txn: object, work: Work[T], *args: object) -> Any:
     """Like `reading`, for `work` that may scan so much that it needs a GC barrier."""
     return reading(table, operation, txn, functools.partial(LongRead().during, work), *args)
 
 
-def writing(
+def writing[T](
     table: DeclaredTable,
     needs: WriteNeeds,
     txn: object,
@@ -255,12 +253,14 @@ def _runner(db: AsyncTransactionClient, table: DeclaredTable, needs: WriteNeeds)
     return functools.partial(db.run, **options)
 
 
-async def _unless_taken(run: Work[Any], unread: Work[tuple[T, bool]], attempt: Work[T], subject: Sequence[Any]) -> Any:
+async def _unless_taken[T](
+    run: Work[Any], unread: Work[tuple[T, bool]], attempt: Work[T], subject: Sequence[Any]
+) -> Any:
     result, is_stored = await run(unread, *subject)
     return result if is_stored else await run(attempt, *subject)
 
 
-def writing_many(
+def writing_many[T](
     table: DeclaredTable, needs: WriteNeeds, txn: object, work: Work[T], name: str, values: Iterable[Any], *args: object
 ) -> Any:
     """Like `writing`, for a write of many items. `values` may be an iterator; `name` is its name in errors."""
@@ -274,7 +274,7 @@ def writing_many(
     return writing(table, needs, txn, write)
 
 
-def locking_missing_rows(txn: object, work: Work[T], row_key_of: Callable[[Any], bytes]) -> Work[T]:
+def locking_missing_rows[T](txn: object, work: Work[T], row_key_of: Callable[[Any], bytes]) -> Work[T]:
     """Wrap `work`, which skips missing rows, so that it locks their keys if `txn` is a serializable client.
 
     A write by key through a client does not validate its reads. Locks on the missing rows keep it serializable, and
@@ -293,7 +293,7 @@ def locking_missing_rows(txn: object, work: Work[T], row_key_of: Callable[[Any],
     return write
 
 
-def locking(table: DeclaredTable, operation: str, txn: object, work: Work[T], *args: object) -> Any:
+def locking[T](table: DeclaredTable, operation: str, txn: object, work: Work[T], *args: object) -> Any:
     """Like `reading`, for `work` that locks rows for later calls. Raises WrongType for a client or a snapshot."""
     refuse_client(operation, txn)
     if isinstance(txn, _SNAPSHOTS):
@@ -301,7 +301,7 @@ def locking(table: DeclaredTable, operation: str, txn: object, work: Work[T], *a
     return reading(table, operation, txn, work, *args)
 
 
-def recorded(
+def recorded[T](
     table: DeclaredTable, operation: str, txn: AsyncReader, work: Work[T], *args: object
 ) -> Coroutine[Any, Any, T]:
     """Return the coroutine `work(txn, *args)`, wrapped for metrics, traces and logs if these are enabled."""
@@ -330,7 +330,7 @@ async def _raise(_: AsyncReader, error: Exception) -> None:
         del error
 
 
-def on_whole_table(
+def on_whole_table[T](
     table: DeclaredTable,
     operation: str,
     db: object,
@@ -352,19 +352,19 @@ def on_whole_table(
     return in_client(db, lambda core: recorded_in_client(table, operation, core, counted(work, core, *args)))
 
 
-async def _without_writes(work: Work[T], db: AsyncTransactionClient, *args: object) -> T:
+async def _without_writes[T](work: Work[T], db: AsyncTransactionClient, *args: object) -> T:
     # A GC barrier and the record of a job are not user data, so they must not count in the outcome of an error.
     return await uncounted(work(db, *args))
 
 
-async def _unless_half_restored(table: DeclaredTable, work: Work[T], db: AsyncTransactionClient, *args: object) -> T:
+async def _unless_half_restored[T](table: DeclaredTable, work: Work[T], db: AsyncTransactionClient, *args: object) -> T:
     from pytikv.model.storage.job_ledgers import fence_of
 
     await fence_of(db, table.place)
     return await work(db, *args)
 
 
-def recorded_in_client(
+def recorded_in_client[T](
     table: DeclaredTable, operation: str, db: AsyncTransactionClient, work: Coroutine[Any, Any, T]
 ) -> Coroutine[Any, Any, T]:
     """Return `work`, wrapped for metrics, traces and logs if the client has these enabled."""

@@ -9,7 +9,7 @@ import contextlib
 import dataclasses
 import functools
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Any, Final, NamedTuple, TypeVar, cast
+from typing import Any, Final, NamedTuple, cast
 
 from pytikv.client.resilience.admission import gather_parts
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -25,8 +25,6 @@ from pytikv.jobs.splitting import Within
 from pytikv.model.storage.walk import Found, Pace, ReadStep, Spans, Steps, WalkStep, read_batch, repeatable
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
-
-T = TypeVar("T")
 
 _LOOP_TURNS: Final = 4
 """Enough iterations of the event loop for a request to reach its socket."""
@@ -139,7 +137,7 @@ class _Batch(NamedTuple):
     position: bytes | None
 
 
-async def read_during(rt: Runtime, check: Awaitable[object], read: Awaitable[T]) -> T:
+async def read_during[T](rt: Runtime, check: Awaitable[object], read: Awaitable[T]) -> T:
     """Await `check` and `read` concurrently, and return the result of `read`.
 
     If both fail, raise the error of `check`, because it explains the other.

@@ -12,7 +12,7 @@ import dataclasses
 import types
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from pytikv.model.errors import RowError, shown
 from pytikv.model.records.classes import Records
@@ -21,8 +21,6 @@ from pytikv.model.records.partial_records import PartialRecord, convert_partiall
 from pytikv.model.storage.layout import Entry, Layout, given_key
 from pytikv.model.storage.table_schema import IndexSchema
 from pytikv.model.storage.upgrades import Upgrades, plain_fields
-
-R = TypeVar("R")
 
 _NO_ENTRIES: Final = (RowError, AttributeError)
 """The errors from computing the entries of a row that lacks a field, or has a value of the wrong type."""
@@ -57,7 +55,7 @@ class ExistingEntries:
     """Whether the row is invalid for its class, so that the entries may be wrong."""
 
 
-class StoredRows(Generic[R]):
+class StoredRows[R]:
     """Decodes the rows of one table. Immutable."""
 
     def __init__(self, layout: Layout, records: Records[R], codec: RowCodec[R], upgrades: Upgrades | None) -> None:

@@ -10,7 +10,7 @@ import contextlib
 import dataclasses
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from concurrent.futures import Executor
-from typing import Any, Final, TypeVar, TypeVarTuple
+from typing import Any, Final
 
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.batches.step_size import STEP_BYTES, StepTooLarge, check_step
@@ -21,9 +21,6 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, TransactionAborted, TransactionTooLarge, WriteConflict
 from pytikv.jobs.arguments import MAX_JOBS, check_executor, check_rate
-
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
 
 BATCH: Final = 256
 _ATTEMPTS: Final = 20
@@ -157,7 +154,7 @@ class Steps:
         self._fitting = batch
         """The number of rows that fit into a step, estimated from the size of the last step."""
 
-    async def run(
+    async def run[T](
         self,
         work: Callable[[AsyncTransaction, int], Awaitable[T]],
         most: int | None = None,
@@ -182,7 +179,7 @@ class Steps:
                     raise
                 size //= 2
 
-    async def _attempt(
+    async def _attempt[T](
         self, txn: AsyncTransaction, work: Callable[[AsyncTransaction, int], Awaitable[T]], size: int
     ) -> T:
         # The few attempts of a step are meant for conflicts, which a smaller step can avoid.
@@ -207,7 +204,7 @@ async def rows_of_step(txn: AsyncTransaction, spans: StepSpans, size: int) -> tu
     return found, position
 
 
-async def repeatable(
+async def repeatable[*Ts, T](
     db: AsyncTransactionClient, work: Callable[[AsyncTransaction, *Ts], Awaitable[T]], *args: *Ts, **options: Any
 ) -> T:
     """Like `db.run`, but also retry if the commit is undetermined. For work that can safely be repeated."""
@@ -216,7 +213,7 @@ async def repeatable(
     return await until_determined(lambda: db.run(work, *args, **options))
 
 
-async def exactly_once(
+async def exactly_once[*Ts, T](
     db: AsyncTransactionClient, work: Callable[[AsyncTransaction, *Ts], Awaitable[T]], *args: *Ts, **options: Any
 ) -> T:
     """Like `db.run`, but look up the outcome of an undetermined commit, and retry only if it was not applied."""
@@ -244,7 +241,7 @@ async def exactly_once(
     return await db.run(attempt, **options)
 
 
-async def until_determined(run: Callable[[], Awaitable[T]]) -> T:
+async def until_determined[T](run: Callable[[], Awaitable[T]]) -> T:
     """Await `run()`, and repeat it a limited number of times while it raises CommitUndetermined."""
     for _ in range(_LOST_COMMITS):
         with contextlib.suppress(CommitUndetermined):

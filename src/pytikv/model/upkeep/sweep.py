@@ -35,7 +35,7 @@ import functools
 import json
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import Any, Final, NamedTuple, TypeVar, TypeVarTuple
+from typing import Any, Final, NamedTuple
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader, for_deleting, write_all
@@ -118,8 +118,6 @@ class Positions(NamedTuple):
 
 logger: Final = logging.getLogger("pytikv")
 
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
 
 _MICROSECOND: Final = datetime.timedelta(microseconds=1)
 _NOTES: Final = 64
@@ -213,7 +211,7 @@ class Sweep(TableJob):
         if went_back:
             await positions.note(self._db, position)
 
-    async def _run_step(self, steps: Steps, work: Callable[[AsyncTransaction, int], Awaitable[T]], most: int) -> T:
+    async def _run_step[T](self, steps: Steps, work: Callable[[AsyncTransaction, int], Awaitable[T]], most: int) -> T:
         return await steps.run(lambda txn, size: self._guard.run(txn, work, size), most)
 
     async def _last_position(self, snapshot: AsyncSnapshot, positions: Positions) -> Position:

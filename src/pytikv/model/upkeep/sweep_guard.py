@@ -7,7 +7,7 @@ of the sweep checks for it.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar, TypeVarTuple
+from typing import Any
 
 from pytikv.client.txn.for_tables.access import Reader, backend_of, snapshot_at
 from pytikv.client.txn.reads.restores import unfinished_run
@@ -17,9 +17,6 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.schema.catalog.row import CatalogRow
 from pytikv.model.storage.key_encoding import Range
-
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
 
 
 class SweepRefused(SchemaError):
@@ -51,7 +48,9 @@ class SweepGuard:
         if run:
             raise self._refusal(f"the database has {run}", "finish that first")
 
-    async def run(self, txn: AsyncTransaction, work: Callable[[AsyncTransaction, *Ts], Awaitable[T]], *args: *Ts) -> T:
+    async def run[*Ts, T](
+        self, txn: AsyncTransaction, work: Callable[[AsyncTransaction, *Ts], Awaitable[T]], *args: *Ts
+    ) -> T:
         """Run `work(txn, *args)`, and check before and after it that the table may be swept."""
         # On a half-restored table, the work itself could fail or store a schema.
         await self.check(txn)

@@ -7,7 +7,7 @@ import enum
 from collections.abc import Sequence
 from datetime import timedelta
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Generic, TypedDict, TypeVar
+from typing import TYPE_CHECKING, Any, TypedDict
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.errors import InvalidArgument, format_key
@@ -17,8 +17,6 @@ from pytikv.model.storage.layout import given_key
 if TYPE_CHECKING:
     from pytikv.model.rows.by_key import Rows
     from pytikv.types import Timestamp
-
-R = TypeVar("R")
 
 
 class WatchOptions(TypedDict, total=False):
@@ -44,7 +42,7 @@ def _as_declared(part: Any, classes: tuple[type, ...] | None) -> Any:
     return part
 
 
-class RecordChange(Generic[R]):
+class RecordChange[R]:
     """A committed write of one row, returned by `Table.watch`. At least one of its two records is not None.
 
     The key and the records are decoded when they are first used. If one does not fit the class, using it raises

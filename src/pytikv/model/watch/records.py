@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable, Sequence
 from itertools import pairwise, takewhile
-from typing import Any, TypeVar
+from typing import Any
 
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -24,8 +24,6 @@ from pytikv.errors import WrongType
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.watch.changes import RecordChange, WatchOptions
 from pytikv.types import Timestamp
-
-R = TypeVar("R")
 
 
 def watch_rows(db: Any, rows: Rows[Any], options: WatchOptions) -> Any:
@@ -40,7 +38,7 @@ def watch_rows(db: Any, rows: Rows[Any], options: WatchOptions) -> Any:
     raise WrongType(f"the first argument must be a transaction client, not {type(db).__name__}")
 
 
-class _RecordWatch(AsyncWatch[RecordChange[R]]):
+class _RecordWatch[R](AsyncWatch[RecordChange[R]]):
     """The changes of a table. A change is ready only when all its values are known."""
 
     _started = None

@@ -14,11 +14,10 @@ from __future__ import annotations
 import dataclasses
 from bisect import bisect_left
 from collections.abc import Iterable, Mapping
-from typing import Literal, NamedTuple, TypeVar
+from typing import Literal, NamedTuple
 
 Kind = Literal["counter", "gauge", "histogram"]
 Labels = Mapping[str, str]
-_T = TypeVar("_T")
 
 
 def exponential(start: float, factor: float, count: int) -> tuple[float, ...]:
@@ -67,7 +66,7 @@ class Family:
     samples: tuple[Sample, ...]
 
 
-def by(label: str, values: Mapping[str, _T]) -> list[tuple[Labels, _T]]:
+def by[T](label: str, values: Mapping[str, T]) -> list[tuple[Labels, T]]:
     """Return values with their keys as the values of one label, in order."""
     return [({label: name}, value) for name, value in sorted(values.items())]
 

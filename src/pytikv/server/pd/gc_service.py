@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
-from typing import TypeVar
 
 from pytikv.codec.api import NULL_KEYSPACE_ID
 from pytikv.proto import keyspacepb_pb2 as keyspacepb
@@ -23,7 +22,6 @@ from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.gc import FOREVER_S, Barrier
 from pytikv.server.pd.state.keyspaces import has_own_gc
 
-T = TypeVar("T")
 _Scoped = (
     pdpb.GetGCStateRequest
     | pdpb.AdvanceTxnSafePointRequest
@@ -97,7 +95,7 @@ def add_gc_routes(maker: RouteMaker, pd: PdServer) -> None:
         )
 
 
-def _in_header(change: Callable[[], T]) -> T:
+def _in_header[T](change: Callable[[], T]) -> T:
     """Report a PdError in the header."""
     try:
         return change()

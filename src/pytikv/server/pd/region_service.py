@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
@@ -21,8 +21,6 @@ from pytikv.server.pd.scheduling.scheduler import Order, OrderKind
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.regions import RegionInfo
 from pytikv.wire.errors import RpcError, Status
-
-_Found = TypeVar("_Found", pdpb.GetRegionResponse, pdpb.RegionResponse, pdpb.Region)
 
 
 def add_region_routes(maker: RouteMaker, pd: PdServer) -> None:
@@ -61,7 +59,9 @@ def add_region_routes(maker: RouteMaker, pd: PdServer) -> None:
         return pdpb.BatchScanRegionsResponse(regions=[_listed(region) for region in found])
 
 
-def _found(kind: type[_Found], region: RegionInfo | None) -> _Found:
+def _found[Found: (pdpb.GetRegionResponse, pdpb.RegionResponse, pdpb.Region)](
+    kind: type[Found], region: RegionInfo | None
+) -> Found:
     """Return a message of the type `kind` that describes a region. It is empty if `region` is None."""
     if region is None:
         return kind()

@@ -17,7 +17,7 @@ import dataclasses
 import json
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pytikv.codec.api import NULL_KEYSPACE_ID
 from pytikv.errors import ConfigError, StorageError
@@ -44,7 +44,6 @@ from pytikv.server.traffic import Traffic
 from pytikv.types import Timestamp
 
 _FORMAT: Final = 1
-_T = TypeVar("_T")
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -320,7 +319,7 @@ class PdServer:
         now_s = int(self.now_s())
         return self._change_gc(lambda states: states.delete_barrier(barrier_id, now_s), scope)
 
-    def _change_gc(self, change: Callable[[GcStates], _T], scope: int = NULL_KEYSPACE_ID) -> _T:
+    def _change_gc[T](self, change: Callable[[GcStates], T], scope: int = NULL_KEYSPACE_ID) -> T:
         key = keys.GC_KEY if scope == NULL_KEYSPACE_ID else u64_key(keys.KEYSPACE_GC_PREFIX, scope)
         with self._writer:
             before = self.gc_states_of(scope).dump()

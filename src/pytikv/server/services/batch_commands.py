@@ -18,7 +18,7 @@ from __future__ import annotations
 import logging
 from collections import deque
 from collections.abc import Callable, Iterable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from pytikv.codec import envelope
 from pytikv.codec.envelope import Command
@@ -44,10 +44,7 @@ _MAX_LATE: Final = 1024
 """The number of large requests that may wait for a later turn. Others run at once, which slows the client down."""
 
 
-U = TypeVar("U")
-
-
-class BatchCommands(StreamHandler, Generic[U]):
+class BatchCommands[U](StreamHandler):
     """The handler of one BatchCommands stream."""
 
     def __init__(self, service: ServiceOnLoop[U], stream: ServerStream) -> None:

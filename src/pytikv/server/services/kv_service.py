@@ -11,7 +11,7 @@ from __future__ import annotations
 import functools
 import itertools
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from google.protobuf.message import DecodeError, Message
 
@@ -136,7 +136,6 @@ def split_put(data: bytes) -> tuple[bytes, bytes, bytes, bytes] | None:
 
 # --- kv service -------------------------------------------------------------------------------------------------------
 
-M = TypeVar("M", bound=Message)
 Handler = Callable[[bytes], Result]
 _TXN = b"\x00"  # prefix for cached contexts of transactions; no serialized context starts with it
 _NOT_FOUND = NOT_FOUND + NOT_FOUND_DETAILS
@@ -353,7 +352,7 @@ class KvService:
 
     # --- other commands -----------------------------------------------------------------------------------------------
 
-    def _serving(
+    def _serving[M: Message](
         self, request_type: type[M], response_type: type[Message], run: Callable[[M, Any], int | None]
     ) -> Handler:
         def handle(data: bytes) -> Result:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from pytikv.errors import StorageError
 from pytikv.rt.interface import Future, Runtime
@@ -16,10 +16,8 @@ from pytikv.server.services.lock_waits import LockWaits
 from pytikv.wire.errors import RpcError
 from pytikv.wire.server import CallInfo, Unary
 
-U = TypeVar("U")
 
-
-class ServiceOnLoop(ABC, Generic[U]):
+class ServiceOnLoop[U](ABC):
     """A service on an event loop. Subclasses finish the requests for which a handler had no response.
 
     `U` is their type for such requests. `service` has the store's clock, metrics and health.

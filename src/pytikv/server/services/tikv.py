@@ -6,7 +6,6 @@ Other methods respond with UNIMPLEMENTED. `server.health` has the health service
 from __future__ import annotations
 
 from collections.abc import Awaitable
-from typing import TypeVar
 
 from pytikv.rt.interface import Runtime
 from pytikv.server.services.batch_commands import BatchCommands
@@ -17,9 +16,6 @@ from pytikv.server.services.on_loop import DurableGate, ServiceOnLoop
 from pytikv.wire.server import Route, Streaming
 
 _SERVICE = b"/tikvpb.Tikv/"
-
-
-U = TypeVar("U")
 
 
 class AsyncKvService(ServiceOnLoop[Unfinished]):
@@ -41,7 +37,7 @@ def tikv_routes(rt: Runtime, service: KvService) -> dict[bytes, Route]:
     return routes_of(AsyncKvService(rt, service))
 
 
-def routes_of(on_loop: ServiceOnLoop[U]) -> dict[bytes, Route]:
+def routes_of[U](on_loop: ServiceOnLoop[U]) -> dict[bytes, Route]:
     """Return the routes of a service that already has an event loop."""
     routes: dict[bytes, Route] = {
         _SERVICE + name.encode(): on_loop.unary(name, handler) for name, handler in on_loop.handlers.items()

@@ -24,12 +24,10 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from contextvars import ContextVar
 from itertools import repeat
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pytikv.errors import DeadlineExceeded
 from pytikv.rt.locks import mutex
-
-T = TypeVar("T")
 
 _LONGEST_WAIT_S: Final = 10.0
 _LOOKS: Final = 100
@@ -37,7 +35,7 @@ _deadline: Final[ContextVar[tuple[Callable[[], float], float] | None]] = Context
 """The clock and the deadline of the running command."""
 
 
-def run_until(now: Callable[[], float], deadline: float, command: Callable[..., T], *args: Any) -> T:
+def run_until[T](now: Callable[[], float], deadline: float, command: Callable[..., T], *args: Any) -> T:
     """Run `command`, whose waits for latches raise DeadlineExceeded when `now()` reaches `deadline`."""
     before = _deadline.get()
     try:
@@ -74,7 +72,7 @@ class Hold:
                 return
         callback()
 
-    def use(self, command: Callable[[], T]) -> T:
+    def use[T](self, command: Callable[[], T]) -> T:
         """Run `command`, whose first `take` in this thread gets these latches if it asks for the same keys."""
         given, thread = self._latches.given, threading.get_ident()
         given[thread] = self

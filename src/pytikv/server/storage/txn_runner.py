@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from pytikv.server.engine.interface import CF_WRITE, CommandEngine, Modify, WriteBatch
 from pytikv.server.mvcc.keys import wire_key
@@ -36,7 +36,6 @@ from pytikv.server.storage.request_cost import RequestCost
 from pytikv.server.storage.txn_status import TxnStatusCache
 from pytikv.server.storage.txn_writes import Work
 
-T = TypeVar("T")
 _MANY_KEYS: Final = 8
 CallLater = Callable[[float, Callable[[], None]], object]
 Validate = Callable[[int], int | None]
@@ -92,7 +91,7 @@ class TxnRunner:
             raise
         return hold
 
-    def run(
+    def run[T](
         self,
         keys: Sequence[bytes],
         start_ts: int,

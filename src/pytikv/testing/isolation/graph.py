@@ -23,7 +23,7 @@ from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from itertools import accumulate, islice
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pytikv.testing.isolation.observations import INITIAL, KeyVersions, Observations, Seen
 from pytikv.testing.isolation.txns import Anomaly, Finding, Txn, TxnHistory
@@ -177,7 +177,6 @@ def _add_real_time(graph: Graph, history: TxnHistory) -> None:
 # needed kind. A pessimistic transaction has separate nodes for its snapshot and its locks. Cycles that exist only if
 # the two are merged are not violations (`Anomaly.LOCKED_SKEW` or G2-item), since TiKV does not promise more.
 
-NodeT = TypeVar("NodeT", bound=Hashable)
 
 _TRIED: Final = 200
 
@@ -185,7 +184,9 @@ _FLOW: Final = frozenset({WW, WR, START})
 _State = tuple[int, bool]
 
 
-def components(nodes: Iterable[NodeT], successors: Callable[[NodeT], Iterable[NodeT]]) -> list[list[NodeT]]:
+def components[NodeT: Hashable](
+    nodes: Iterable[NodeT], successors: Callable[[NodeT], Iterable[NodeT]]
+) -> list[list[NodeT]]:
     """Return the strongly connected components with more than one node (Tarjan, without recursion)."""
     index: dict[NodeT, int] = {}
     # The stack of nodes without a component, each with the lowest index that it reaches.
@@ -217,7 +218,7 @@ def components(nodes: Iterable[NodeT], successors: Callable[[NodeT], Iterable[No
     return found
 
 
-def _pop_component(root: NodeT, stack: dict[NodeT, int]) -> list[NodeT]:
+def _pop_component[NodeT: Hashable](root: NodeT, stack: dict[NodeT, int]) -> list[NodeT]:
     component = []
     while root in stack:
         component.append(stack.popitem()[0])

@@ -254,4 +254,5 @@ def _txn(record: dict[str, Any]) -> Txn:
     ops = [Op(OpKind(kind), bytes.fromhex(key), value, locked) for kind, key, value, locked in record.pop("ops")]
     for op in ops:
         op.value = tuple(op.value) if op.kind is OpKind.READ_LIST else op.value
-    return Txn(**(record | {"status": TxnStatus(record["status"]), "ops": ops}))
+    record["status"] = TxnStatus(record["status"])
+    return Txn(**record, ops=ops)

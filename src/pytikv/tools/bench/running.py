@@ -23,7 +23,7 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 import pytikv
 from pytikv.errors import ConfigError, TikvError
@@ -218,7 +218,6 @@ def _machine() -> dict[str, Any]:
 #
 # They run beside the calling thread. If a worker raises an error, the others stop, and `join` raises that error.
 
-T = TypeVar("T")
 
 _POLL_S: Final = 0.1
 
@@ -249,7 +248,7 @@ class Workers(ABC):
         self._running: list[Future[None]] = []
 
     @abstractmethod
-    def do(self, steps: Steps[T]) -> T:
+    def do[T](self, steps: Steps[T]) -> T:
         """Run an operation in the foreground."""
 
     @abstractmethod
@@ -273,7 +272,7 @@ class Workers(ABC):
 class ThreadWorkers(Workers):
     """Threads that share a blocking client."""
 
-    def do(self, steps: Steps[T]) -> T:
+    def do[T](self, steps: Steps[T]) -> T:
         return drive(steps)
 
     def sleep(self, clock: Clock, seconds: float) -> Any:
@@ -300,7 +299,7 @@ class TaskWorkers(Workers):
         super().__init__(store)
         self._loop = loop
 
-    def do(self, steps: Steps[T]) -> T:
+    def do[T](self, steps: Steps[T]) -> T:
         return _in_loop(self._loop, drive_async(steps))
 
     async def sleep(self, clock: Clock, seconds: float) -> None:
@@ -324,7 +323,7 @@ class TaskWorkers(Workers):
         self._running = [asyncio.run_coroutine_threadsafe(run_all(), self._loop)]
 
 
-def _in_loop(loop: asyncio.AbstractEventLoop, coroutine: Coroutine[Any, Any, T]) -> T:
+def _in_loop[T](loop: asyncio.AbstractEventLoop, coroutine: Coroutine[Any, Any, T]) -> T:
     future = asyncio.run_coroutine_threadsafe(coroutine, loop)
     try:
         interruptible.wait_for_all([future])

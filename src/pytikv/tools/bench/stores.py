@@ -13,13 +13,12 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Generator, Iterable, Iterator, Mapping
 from itertools import islice
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pytikv.client.arguments import prefix_end
 from pytikv.errors import ServerError, TikvError
 
-T = TypeVar("T")
-Steps = Generator[Any, Any, T]
+type Steps[T] = Generator[Any, Any, T]
 Codes = tuple[str, ...]
 Change = Callable[[bytes | None], bytes]
 
@@ -32,7 +31,7 @@ class Missing(Exception):
     """An expected record does not exist. Counted as the error `NOT_FOUND`."""
 
 
-def drive(steps: Steps[T]) -> T:
+def drive[T](steps: Steps[T]) -> T:
     try:
         answer = next(steps)
         while True:
@@ -42,7 +41,7 @@ def drive(steps: Steps[T]) -> T:
         return result
 
 
-async def drive_async(steps: Steps[T]) -> T:
+async def drive_async[T](steps: Steps[T]) -> T:
     try:
         question: Awaitable[Any] = next(steps)
         while True:

@@ -6,9 +6,7 @@ import math
 import time
 from array import array
 from collections.abc import Callable
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
 class Latencies:
@@ -21,7 +19,7 @@ class Latencies:
     def __len__(self) -> int:
         return len(self._nanoseconds)
 
-    def measure(self, function: Callable[..., T], *args: Any, **options: Any) -> T:
+    def measure[T](self, function: Callable[..., T], *args: Any, **options: Any) -> T:
         start = time.perf_counter_ns()
         result = function(*args, **options)
         self.add(time.perf_counter_ns() - start)

@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from pytikv import IncompleteWrite, Transaction, TransactionClient
 from pytikv.introspection.collector import fewer_collections
@@ -25,7 +25,6 @@ from pytikv.tools.demo.queries import Answers, Example, Questions, Source, examp
 from pytikv.tools.demo.seats import SEATS, Sale, SaleReport, plan_sales, sell
 from pytikv.tools.demo.tables import PREFIX, TABLES, airports, flights
 
-R = TypeVar("R")
 _STEP = 1024
 _FLIGHTS_ON_SALE = 8
 
@@ -125,7 +124,7 @@ class Demo:
         for table in reversed(TABLES):
             clear(self._db, table, self._listener.step)
 
-    def _load(self, data: dataset.DataSet[R]) -> list[R]:
+    def _load[R](self, data: dataset.DataSet[R]) -> list[R]:
         self._listener.stage(f"read {data.name}", None)
         records = list(islice(dataset.read(data, self._plan.days), self._plan.rows))
         self._listener.stage(f"load {data.name}", len(records))
@@ -146,7 +145,7 @@ class Demo:
         rows = len(source.airports) + len(source.flights)
         self.report.scan_rows_per_second = rows / (time.perf_counter() - started)
 
-    def _compare(self, name: str, table: Table[R], found: Iterable[R], expected: list[R]) -> None:
+    def _compare[R](self, name: str, table: Table[R], found: Iterable[R], expected: list[R]) -> None:
         """Compare all rows of a table with the source, in order."""
         self._listener.stage(f"read {name} back", len(expected))
         answers = self.report.answers
@@ -208,7 +207,7 @@ def clear(db: TransactionClient, table: Table[Any], step: Callable[[int], None])
     table.truncate(db, batch=_ROWS_A_TRANSACTION, on_progress=lambda progress: step(progress.rows))
 
 
-def load(
+def load[R](
     db: TransactionClient, table: Table[R], records: Iterable[R], *, jobs: int, step: Callable[[int], None]
 ) -> int:
     """Write records in bulk, `jobs` transactions at once; return how many were written.

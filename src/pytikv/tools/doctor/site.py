@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Awaitable
-from typing import Final, TypeVar
+from typing import Final
 
 from pytikv.client.connections.redirected import Locate
 from pytikv.client.raw.backend import RawBackend, open_backend
@@ -23,8 +23,6 @@ from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
 from pytikv.tools.doctor.scope import Scope
-
-T = TypeVar("T")
 
 EMBEDDED: Final = "not applicable to an embedded store"
 
@@ -103,7 +101,7 @@ async def open_site(
     return site
 
 
-async def _try_connect(connecting: Awaitable[T]) -> tuple[T | None, str]:
+async def _try_connect[T](connecting: Awaitable[T]) -> tuple[T | None, str]:
     """Return the connection and "", or None and the reason why connecting has failed."""
     try:
         return await connecting, ""

@@ -412,7 +412,7 @@ class TxnRunOptions(SimulationOptions):
     @classmethod
     def draw(cls, seed: int, **fixed: Any) -> TxnRunOptions:
         rng = random.Random(f"txn options {seed}")
-        drawn = cls.drawn(rng) | {
+        drawn: dict[str, Any] = cls.drawn(rng) | {
             # A store in v1ttl mode does not support transactions.
             "api_version": rng.choice(["1", "2"]),
             "keys": rng.randint(1, 3),

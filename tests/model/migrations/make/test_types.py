@@ -7,7 +7,7 @@ import enum
 import itertools
 import pathlib
 import uuid
-from typing import Annotated, Any, Generic, Literal, NewType, TypedDict, TypeVar
+from typing import Annotated, Any, Literal, NewType, TypedDict
 
 import msgspec
 import pydantic
@@ -23,13 +23,12 @@ from pytikv.model.schema.definition.text import type_text
 from pytikv.model.schema.definition.values import fault_of
 from tests.model.migrations.make.folders import record, table
 
-T = TypeVar("T")
 DAY = datetime.date(2027, 1, 2)
 NOON = datetime.datetime(2027, 1, 2, 12, tzinfo=datetime.timezone(datetime.timedelta(hours=1)))
 Bits = enum.IntFlag("Bits", "A B")
 
 
-class Page(pydantic.BaseModel, Generic[T]):
+class Page[T](pydantic.BaseModel):
     items: list[T] = []
 
 

@@ -4,7 +4,7 @@ import datetime
 import enum
 from dataclasses import dataclass, field
 from decimal import Decimal
-from typing import Annotated, Any, Generic, Literal, NamedTuple, NewType, NotRequired, TypedDict, TypeVar
+from typing import Annotated, Any, Literal, NamedTuple, NewType, NotRequired, TypedDict
 from uuid import UUID
 
 import msgspec
@@ -13,7 +13,6 @@ from google.protobuf.type_pb2 import Type
 
 from pytikv.model import Desc, Index, Table, columns
 
-T = TypeVar("T")
 TeamId = NewType("TeamId", int)
 
 
@@ -47,7 +46,7 @@ class Address:
 
 
 @dataclass
-class Box(Generic[T]):
+class Box[T]:
     content: T
 
 
@@ -75,7 +74,7 @@ class Parcel(Box[bytes]):
     earlier: list[State] = field(default_factory=list)
 
 
-class Wrapped(pydantic.BaseModel, Generic[T]):
+class Wrapped[T](pydantic.BaseModel):
     value: T
 
 

@@ -2,7 +2,7 @@
 
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
-from typing import Any, Literal, TypeVar, assert_type
+from typing import Any, Literal, assert_type
 from uuid import uuid4
 
 from google.protobuf.type_pb2 import Type
@@ -13,8 +13,6 @@ from pytikv.model import Column, Columns, Condition, Desc, Has, Ref, Select, Sum
 from . import declared
 from .declared import Address, Box, Parcel, Point, TeamId, User, Visit, Wrapped
 from .typed import UsersSelect, messages, odd, parcels, users, visits
-
-R = TypeVar("R")
 
 # The annotations of programs that know no generated types.
 table: Table[User] = users
@@ -35,7 +33,7 @@ def adults() -> UsersSelect:
     return users.select(users.c.age >= 18).order_by(Desc(users.c.age)).limit(3).where(lambda user: user.id % 2)
 
 
-def paged(rows: Select[R]) -> Select[R]:
+def paged[R](rows: Select[R]) -> Select[R]:
     return rows.limit(5)
 
 

@@ -16,7 +16,7 @@ import contextlib
 import dataclasses
 import random
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 from hypothesis import settings
@@ -57,7 +57,6 @@ from pytikv.server.storage.actions.txn_status import (
 )
 from tests.support.actions_transcript import Store, enc
 
-T = TypeVar("T")
 KEYS = [enc(word) for word in ("a", "b", "c")]
 TTL_MS = 3
 LONG = b"long" * 80
@@ -66,7 +65,7 @@ LONG = b"long" * 80
 Source = st.DataObject | random.Random
 
 
-def _pick(source: Source, choices: Sequence[T]) -> T:
+def _pick[T](source: Source, choices: Sequence[T]) -> T:
     return source.choice(choices) if isinstance(source, random.Random) else source.draw(st.sampled_from(choices))
 
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from datetime import timedelta
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from pytikv.client.blocking_base import BlockingBase, listed
 from pytikv.client.txn.admin.facade import AsyncAdministration
@@ -19,10 +19,8 @@ if TYPE_CHECKING:
     from pytikv.client.txn.admin.mvcc import MvccInfo
     from pytikv.client.txn.admin.range_task import OnProgress, Progress
 
-CoreT = TypeVar("CoreT", bound=AsyncAdministration)
 
-
-class Administration(BlockingBase[CoreT]):
+class Administration[CoreT: AsyncAdministration](BlockingBase[CoreT]):
     """The methods of `TransactionClient` for administration."""
 
     __slots__ = ()

@@ -20,7 +20,7 @@ import base64
 import contextlib
 import operator
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from pytikv.calls.outcome import uncounted
 from pytikv.client.arguments import prefix_end
@@ -36,8 +36,6 @@ from pytikv.client.watch.changes import HIDDEN_SOURCE
 from pytikv.client.watch.stores import DeletionNote, SeenNotes
 from pytikv.errors import DeadlineExceeded, StorageError, TikvError, format_key
 from pytikv.types import LOGICAL_BITS, Timestamp
-
-T = TypeVar("T")
 
 NOTE_VALUE: Final = encode_record("delete_range", [], 0)
 LEAD_MS: Final = 1000
@@ -75,7 +73,7 @@ def _options() -> TxnOptions:
     return TxnOptions(isolation="SI", disk_full="almost_full", txn_source=HIDDEN_SOURCE)
 
 
-async def _commit(backend: TxnBackend, write: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
+async def _commit[T](backend: TxnBackend, write: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
     attempts = Attempts(backend, None, is_own=True)
     # Notes are no data, so they do not count for the outcome of an error.
     return await uncounted(run_retried(AsyncTransaction, backend, write, (), attempts, _options))

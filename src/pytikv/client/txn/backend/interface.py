@@ -18,7 +18,7 @@ from __future__ import annotations
 import dataclasses
 import importlib
 from collections.abc import Callable, Coroutine, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from pytikv.client.lifetime import Backend
 from pytikv.client.txn.backend.shared_state import Shared, Slot
@@ -39,8 +39,6 @@ if TYPE_CHECKING:
     from pytikv.codec.api import KeyCodec
     from pytikv.settings.url import Target
 
-ItemT = TypeVar("ItemT")
-T = TypeVar("T")
 
 WATCHES: Final[Slot[dict[Feed, None]]] = Slot()
 """Key in `TxnBackend.shared`: the feeds of the open watches, as the keys of a dictionary."""
@@ -142,7 +140,7 @@ class TxnBackend(Backend, Protocol):
         """Return the region that holds a key."""
         ...
 
-    async def group(
+    async def group[ItemT](
         self, items: Sequence[ItemT], key_of: Callable[[ItemT], bytes] | None, call: Call
     ) -> list[tuple[Any, Sequence[ItemT]]]:
         """Group items by region.
@@ -258,13 +256,13 @@ class TxnBackend(Backend, Protocol):
         ...
 
 
-def recorded_work(backend: TxnBackend, method: str, coroutine: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
+def recorded_work[T](backend: TxnBackend, method: str, coroutine: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
     """Wrap a background `coroutine` so that an observed client records it as a separate call named `method`."""
     telemetry = backend.shared.get(Telemetry)
     return coroutine if telemetry is None else telemetry.run(method, coroutine)
 
 
-def shared_service(backend: TxnBackend, kind: type[T], make: Callable[[TxnBackend], T]) -> T:
+def shared_service[T](backend: TxnBackend, kind: type[T], make: Callable[[TxnBackend], T]) -> T:
     """Return the instance of `kind` that all views of one connection share. `make` creates it on first use."""
     found = backend.shared.get(kind)
     # Two threads get the same object, because `setdefault` is atomic.

@@ -6,7 +6,7 @@ A request without keys is never sent, because a real store crashes on such a req
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from google.protobuf.message import Message
 
@@ -20,8 +20,6 @@ from pytikv.errors import ServerError
 from pytikv.rt.tracebacks import to_raise
 
 COMMITTER_CONCURRENCY: Final = 128
-
-ItemT = TypeVar("ItemT")
 
 
 async def send_to_key(
@@ -49,7 +47,7 @@ async def send_checked(
     return response
 
 
-async def for_each_batch(
+async def for_each_batch[ItemT](
     backend: TxnBackend,
     items: Sequence[ItemT],
     call: Call,

@@ -7,19 +7,17 @@ class, whose value is an instance, or a `Slot`.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Generic, Protocol, TypeVar, cast, overload
-
-T = TypeVar("T")
+from typing import Protocol, cast, overload
 
 
-class Slot(Generic[T]):
+class Slot[T]:
     """A key for a value that has no class of its own."""
 
     __slots__ = ()
 
 
 # Type checkers refuse a protocol class for `type[T]`, and accept it for a callable.
-Key = Callable[..., T] | Slot[T]
+type Key[T] = Callable[..., T] | Slot[T]
 
 
 class Shared(Protocol):
@@ -27,23 +25,23 @@ class Shared(Protocol):
 
     def __contains__(self, key: object, /) -> bool: ...
 
-    def __getitem__(self, key: Key[T], /) -> T: ...
+    def __getitem__[T](self, key: Key[T], /) -> T: ...
 
     @overload
-    def __setitem__(self, key: Slot[T], value: T, /) -> None: ...
+    def __setitem__[T](self, key: Slot[T], value: T, /) -> None: ...
     @overload
     def __setitem__(self, key: type, value: object, /) -> None: ...
 
-    def get(self, key: Key[T], /) -> T | None:
+    def get[T](self, key: Key[T], /) -> T | None:
         """Return the value, or None."""
         ...
 
     @overload
-    def setdefault(self, key: Slot[T], value: T, /) -> T: ...
+    def setdefault[T](self, key: Slot[T], value: T, /) -> T: ...
     @overload
-    def setdefault(self, key: type[T], value: T, /) -> T: ...
+    def setdefault[T](self, key: type[T], value: T, /) -> T: ...
 
-    def pop(self, key: Key[T], default: None, /) -> T | None:
+    def pop[T](self, key: Key[T], default: None, /) -> T | None:
         """Remove the value and return it, or None."""
         ...
 

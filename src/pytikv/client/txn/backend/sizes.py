@@ -5,14 +5,12 @@ from __future__ import annotations
 import itertools
 from bisect import bisect_left
 from collections.abc import Callable, Sequence
-from typing import Final, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 BATCH_BYTES: Final = 16 << 10
 
 
-def batches(items: Sequence[T], size_of: Callable[[T], int], limit: int = BATCH_BYTES) -> list[Sequence[T]]:
+def batches[T](items: Sequence[T], size_of: Callable[[T], int], limit: int = BATCH_BYTES) -> list[Sequence[T]]:
     """Divide items in order. A batch is closed when it has at least `limit` bytes."""
     if len(items) <= 1:
         return [items]

@@ -46,7 +46,7 @@ import operator
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from functools import partial
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from pytikv.client.arguments import check_count
 from pytikv.client.batch_result import BatchResult, unanswered
@@ -60,8 +60,6 @@ from pytikv.client.txn.state.nesting import check_write
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, InvalidArgument, KeyExists, TikvError, TransactionTooLarge
 from pytikv.observe.tables import METHOD_PREFIX
-
-R = TypeVar("R")
 
 _LOST_COMMITS: Final = 5
 _ROOM: Final = 0.75  # share of a prewrite request; the encoding of keys needs the rest
@@ -181,7 +179,7 @@ class _Rows(Protocol):
     def writer(self) -> RowWriter: ...
 
 
-class TableLike(Protocol[R]):
+class TableLike[R](Protocol):
     """A table of records of class R."""
 
     cls: type[R]
@@ -246,7 +244,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         self._related: set[bytes] = set()  # in this flush, the row keys of the puts that may be parents
         self._unwritten: dict[bytes, Item] = {}  # by row key, the pending and failed puts in tables with references
 
-    async def put(self, table: TableLike[R], record: R) -> Item:
+    async def put[R](self, table: TableLike[R], record: R) -> Item:
         """Add a record, which replaces the row with the same key. If the batch is full, write it.
 
         Returns the table's name and the key, as in `result`. Raises RowError if the record does not fit the table.
@@ -272,7 +270,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         # A revision is compared with the result of the earlier write. Another class may have more fields.
         return put.writer.put_needs_old_row or (earlier.row is not None and earlier.writer.cls is not put.writer.cls)
 
-    def _add_if_independent(self, table: TableLike[R], record: R) -> Item | None:
+    def _add_if_independent[R](self, table: TableLike[R], record: R) -> Item | None:
         """Like `add`, but return None if the record needs a request first, and so must go through `put`."""
         if table.rows.writer.needs_id(record):
             return None
@@ -280,16 +278,16 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         operation = table.rows.writer.put_operation(record, None, self._is_load)
         return None if self._builds_on_waiting(operation) else self._add(operation)
 
-    def add(self, table: TableLike[R], record: R, id: int | None = None) -> Item:
+    def add[R](self, table: TableLike[R], record: R, id: int | None = None) -> Item:
         """Add a record, but write nothing. `id` fills its key."""
         self._check_class(table, record)
         return self._add(table.rows.writer.put_operation(record, id, self._is_load))
 
-    def _check_class(self, table: TableLike[R], record: R) -> None:
+    def _check_class[R](self, table: TableLike[R], record: R) -> None:
         if type(record) is not table.cls:
             table.rows.writer.check_class(record)
 
-    async def add_with_id(self, table: TableLike[R], record: R) -> Item:
+    async def add_with_id[R](self, table: TableLike[R], record: R) -> Item:
         """Like `add`, with an id of the table's sequence that no waiting record has."""
         while True:
             operation = table.rows.writer.put_operation(record, await table.rows.writer.next_id(self._db._backend))
@@ -578,7 +576,7 @@ async def _apply(txn: AsyncTransaction, tables: _Tables) -> bool:
 class BatchWriter(Writer[AsyncBatchWriter, Item]):
     """The blocking form of `AsyncBatchWriter`. Use it in one thread at a time."""
 
-    def put(self, table: TableLike[R], record: R) -> Item:
+    def put[R](self, table: TableLike[R], record: R) -> Item:
         """Add a record, which replaces the row with the same key. If the batch is full, write it.
 
         Returns the table's name and the key, as in `result`. Raises RowError if the record does not fit the table.

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
+from typing import TYPE_CHECKING, Any, Self
 
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.txn.admin.blocking import Administration
@@ -37,10 +37,6 @@ if TYPE_CHECKING:
 
 __all__ = ["Snapshot", "Transaction", "TransactionClient"]
 
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
-SelfT = TypeVar("SelfT", bound="TransactionClient")
-
 
 class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction):
     """Begins transactions and snapshots. Open it with `connect`, close it with `close` or a `with` statement.
@@ -52,7 +48,7 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
     __slots__ = ()
     _CORE = AsyncTransactionClient
 
-    def _run(
+    def _run[T](
         self, fn: Callable[..., T], args: tuple[Any, ...], tries: Attempts, options: Callable[[], TxnOptions]
     ) -> T:
         """Like `run`, with options that are made for each attempt."""
@@ -78,13 +74,13 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
             tries.end()
 
     def with_options(
-        self: SelfT,
+        self,
         *,
         timeout: float | None = None,
         replica_read: str | None = None,
         priority: str | None = None,
         **options: Unpack[ViewOptions],
-    ) -> SelfT:
+    ) -> Self:
         """Return a client with other options that shares the connections. None keeps an option.
 
         Further options: service_class, rpc_timeout, match_labels, request_source, resource_group, resource_group_tag,
@@ -108,7 +104,7 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
 
     # By hand: `fn` is a plain function.
     @shows_none
-    def run(
+    def run[*Ts, T](
         self,
         fn: Callable[[Transaction, Unpack[Ts]], T],
         *args: *Ts,

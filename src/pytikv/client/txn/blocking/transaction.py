@@ -7,7 +7,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from threading import get_ident
 from types import TracebackType
-from typing import TypeVar
 
 from pytikv.client.blocking_base import listed
 from pytikv.client.scans import Scans
@@ -18,8 +17,6 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import ClientClosed, Outcome
 from pytikv.rt.caller import CallerRuntime
 from pytikv.types import Timestamp
-
-_Txn = TypeVar("_Txn", bound="Transaction")
 
 
 class Transaction(Scans[AsyncTransaction], HasNoSet):
@@ -39,7 +36,7 @@ class Transaction(Scans[AsyncTransaction], HasNoSet):
     def __repr__(self) -> str:
         return repr(self._core).replace("Async", "", 1)
 
-    def __enter__(self: _Txn) -> _Txn:
+    def __enter__[Txn: Transaction](self: Txn) -> Txn:
         self._core._enter_block(get_ident())
         return self
 

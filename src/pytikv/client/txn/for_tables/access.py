@@ -9,7 +9,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Awaitable, Callable, Container, Coroutine, Iterable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, overload
 
 from pytikv._support.context_vars import reset_variable
 from pytikv.calls.current import end_of_call
@@ -57,7 +57,6 @@ if TYPE_CHECKING:
     from pytikv.client.watch.options import WatchPlan
     from pytikv.client.watch.watch import AsyncWatch
 
-T = TypeVar("T")
 
 Reader = AsyncTransaction | AsyncSnapshot
 """A transaction or a snapshot."""
@@ -136,14 +135,16 @@ class OwnTransaction(AsyncTransaction):
         pass
 
 
-async def run_own(db: AsyncTransactionClient, work: Callable[[AsyncTransaction], Awaitable[T]], **given: object) -> T:
+async def run_own[T](
+    db: AsyncTransactionClient, work: Callable[[AsyncTransaction], Awaitable[T]], **given: object
+) -> T:
     """Like `db.run`, for internal work that is safe to repeat. A retry of a surrounding block gives no warning."""
     options = db._txn_options(False, given)
     tries = db._factories.attempts(db._backend, None, is_own=True)
     return await db._run(work, (), tries, lambda: options)
 
 
-async def run_alone(
+async def run_alone[T](
     backend: TxnBackend, work: Callable[[AsyncTransaction], Awaitable[T]], *, causal: bool = False
 ) -> T:
     """Like `run_own`, for code that has no client. The transaction is independent of the caller's, and uses SI."""
@@ -224,7 +225,7 @@ async def read_ts(txn: Reader) -> int:
     return int(reader.start_ts)
 
 
-async def in_own_snapshot(snapshot: AsyncSnapshot, work: Callable[..., Awaitable[T]], *args: object) -> T:
+async def in_own_snapshot[T](snapshot: AsyncSnapshot, work: Callable[..., Awaitable[T]], *args: object) -> T:
     """Await `work(snapshot, *args)` for a new snapshot that no other task uses, which fetches its timestamp cheaply."""
     if has_one_timestamp(snapshot):
         await snapshot._begin_alone()
@@ -375,7 +376,7 @@ def write_limit_bytes(txn: AsyncTransaction) -> int | None:
     return None if txn._options.pipelined else txn._options.max_txn_bytes
 
 
-def in_order(
+def in_order[T](
     txn: AsyncTransaction, call: Callable[..., Awaitable[T]], *args: object, intent: Intent = READS
 ) -> Coroutine[Any, Any, T]:
     """Await the table call `call(*args)` after the earlier table calls of `txn`. `call` must not use `in_order` itself.
@@ -386,7 +387,7 @@ def in_order(
     return _in_order(txn, (txn._writes.tracker, count_call(), intent), call, args)
 
 
-async def _in_order(
+async def _in_order[T](
     txn: AsyncTransaction, declared: TableCall, call: Callable[..., Awaitable[T]], args: tuple[object, ...]
 ) -> T:
     calls = txn._calls
@@ -548,7 +549,7 @@ def is_observed(txn: Reader) -> bool:
     return txn._is_observed
 
 
-def record_call(
+def record_call[T](
     txn: Reader, method: str, facts: Mapping[str, object], work: Callable[..., Coroutine[Any, Any, T]], *args: object
 ) -> Coroutine[Any, Any, T]:
     """Return `work(*args)` as a recorded call of an observed transaction or snapshot."""

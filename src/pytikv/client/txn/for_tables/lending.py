@@ -11,7 +11,7 @@ import contextlib
 import functools
 from collections.abc import Awaitable, Callable, Collection, Iterable
 from types import TracebackType
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from pytikv.calls.iterators import UsedIterators
 from pytikv.client.txn.blocking.client import TransactionClient
@@ -27,8 +27,6 @@ from pytikv.client.txn.state.task_order import wait_for_token
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import Outcome, TikvError, TransactionAborted
 from pytikv.types import Timestamp
-
-TxnT = TypeVar("TxnT", bound=AsyncTransaction)
 
 _OPTIONS: Final = TxnOptions(isolation="serializable")
 
@@ -228,7 +226,7 @@ async def run_shared(
     await run_retried(_mixed_in(Lender, db._factories.retried), db._backend, work, (), tries, options)
 
 
-def _mixed_in(mixin: type[TxnT], kind: type) -> type[TxnT]:
+def _mixed_in[TxnT: AsyncTransaction](mixin: type[TxnT], kind: type) -> type[TxnT]:
     """Return a subclass of `mixin` and of the client's transaction class `kind`, which may be an observed class."""
     return cast("type[TxnT]", _subclass((mixin, kind)))
 

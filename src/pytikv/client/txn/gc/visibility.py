@@ -21,7 +21,7 @@ import contextlib
 import logging
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
-from typing import Final, TypeVar
+from typing import Final
 
 from pytikv._support.context_vars import reset_variable
 from pytikv.calls.outcome import uncounted
@@ -150,7 +150,6 @@ class Visibility:
 # and renew it from then on. So a short call sends no request for a barrier, and a dropped stream leaves no task behind:
 # its barrier expires.
 
-T = TypeVar("T")
 
 SHORT_S = 20.0
 """The time before the barrier is set, and between its renewals."""
@@ -171,7 +170,7 @@ class LongRead:
     _barrier: tuple[TxnBackend, str, int] | None = None
     _has_ended = False
 
-    async def during(self, read: Callable[..., Awaitable[T]], *args: object, is_last: bool = True) -> T:
+    async def during[T](self, read: Callable[..., Awaitable[T]], *args: object, is_last: bool = True) -> T:
         """Await `read(*args)`. The barrier is deleted after an error, a result of None, or the last read."""
         token = _current.set(self)
         try:

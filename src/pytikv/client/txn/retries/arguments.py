@@ -8,14 +8,11 @@ from annotationlib import Format
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from inspect import CO_VARKEYWORDS, Parameter, Signature, signature
 from types import FunctionType, MethodType
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 
 from pytikv.client.txn.options import TxnOptions
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.settings.strictness import Hazard, report, warn_caller
-
-F = TypeVar("F", bound=Callable[..., object])
-T = TypeVar("T")
 
 NOT_GIVEN: Final = cast("None", ...)
 """The default of `attempts` in `run`. It means None, but a None in the call may be meant for a field."""
@@ -31,7 +28,7 @@ class TakesFields:
         raise NotImplementedError
 
 
-def shows_none(run: F) -> F:
+def shows_none[F: Callable[..., object]](run: F) -> F:
     """Let `help` and `inspect` show the default NOT_GIVEN as None."""
     declared = signature(run)
     shown = [one.replace(default=None) if one.default is NOT_GIVEN else one for one in declared.parameters.values()]
@@ -39,14 +36,14 @@ def shows_none(run: F) -> F:
     return run
 
 
-def awaitable_result(result: Awaitable[T]) -> Awaitable[T]:
+def awaitable_result[T](result: Awaitable[T]) -> Awaitable[T]:
     """Return what the function of an asyncio client has returned. Raises WrongType if it is a plain function."""
     if not isinstance(result, Awaitable):
         raise WrongType("run needs an async function here: async def fn(txn, ...)")
     return result
 
 
-def plain_result(result: T) -> T:
+def plain_result[T](result: T) -> T:
     """Return what the function of a blocking client has returned. Raises WrongType if it is an async function."""
     if isinstance(result, Coroutine):
         result.close()

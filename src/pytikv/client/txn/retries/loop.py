@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import weakref
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.options import TxnOptions
@@ -12,10 +12,8 @@ from pytikv.client.txn.retries.arguments import awaitable_result
 from pytikv.client.txn.retries.attempts import Attempts
 from pytikv.client.txn.transaction import AsyncTransaction
 
-T = TypeVar("T")
 
-
-async def run_retried(
+async def run_retried[T](
     kind: type[AsyncTransaction],
     backend: TxnBackend,
     fn: Callable[..., Awaitable[T]],
@@ -74,7 +72,7 @@ class Runner(Protocol):
 
     def _attempts(self, limit: int | None) -> Attempts: ...
 
-    def _run(
+    def _run[T](
         self, fn: Callable[..., Awaitable[T]], args: tuple[Any, ...], tries: Attempts, options: Callable[[], TxnOptions]
     ) -> Awaitable[T]: ...
 
@@ -89,7 +87,7 @@ def _keeps_conflicting(tries: Attempts) -> bool:
     return count >= _WRITE_CONFLICTS or (count >= _LATE_ATTEMPTS and tries.is_past_half_time())
 
 
-async def run_escalating(
+async def run_escalating[T](
     db: Runner, work: Callable[..., Awaitable[T]], *args: object, has_many_rows: bool = False, **given: object
 ) -> T:
     """Like `db.run`, for work that locks what it reads if its transaction is pessimistic."""

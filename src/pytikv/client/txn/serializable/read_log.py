@@ -22,7 +22,7 @@ import operator
 import weakref
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from typing import Final, NamedTuple, TypeVar, overload
+from typing import Final, NamedTuple, overload
 
 from pytikv.client.pages import Pair
 from pytikv.client.txn.serializable.conflicts import key_expired
@@ -120,7 +120,6 @@ class RangeSet:
 
 # --- read log ---------------------------------------------------------------------------------------------------------
 
-T = TypeVar("T")
 
 KEPT_BYTES: Final = 2 << 20
 _key_of: Final = operator.itemgetter(0)
@@ -147,7 +146,7 @@ class Progress:
         return self.size - operator.length_hint(self.iterator)
 
 
-class CountedPage(Sequence[T]):
+class CountedPage[T](Sequence[T]):
     """A page whose `progress` shows how far it was iterated, at no cost per item."""
 
     __slots__ = ("_items", "progress")

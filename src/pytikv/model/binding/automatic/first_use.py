@@ -6,7 +6,7 @@ import contextlib
 import dataclasses
 import itertools
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader, snapshot_at
@@ -34,8 +34,6 @@ from pytikv.model.schema.definition.fit import MIGRATE, fit
 from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.schema.definition.stored_form import digest_of
 from pytikv.observe.redaction import free_of_values
-
-T = TypeVar("T")
 
 _TAKE_OVER: Final = f"run {ADOPT}. After that, schema make NAME writes the migration for the change"
 _AS_STORED: Final = "Declare the table as it is stored"
@@ -263,7 +261,7 @@ class _SameSchemaTransitions(Transitions):
         super().__init__(declaration, backend)
         self._digest = digest
 
-    async def change(self, edit: Callable[[AsyncTransaction, CatalogRow], Awaitable[T]]) -> T:
+    async def change[T](self, edit: Callable[[AsyncTransaction, CatalogRow], Awaitable[T]]) -> T:
         async def unless_overtaken(txn: AsyncTransaction, row: CatalogRow) -> T:
             if row.schema != self._digest:
                 raise _SchemaRace

@@ -7,7 +7,7 @@ import functools
 import time
 import weakref
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from pytikv.client.txn.blocking.client import Snapshot, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -27,8 +27,6 @@ if TYPE_CHECKING:
     from pytikv.model.formats.arrow.batches import BatchPages
 
 __all__ = ["ArrowRows", "AsyncArrowRows", "arrow_rows"]
-
-R = TypeVar("R")
 
 
 class _Source:
@@ -118,7 +116,7 @@ class AsyncArrowRows(_Source):
         )
 
 
-def arrow_rows(
+def arrow_rows[R](
     snapshot: object, rows: Rows[R], plan: QueryPlan, query: Query, types: Mapping[str, object] | None
 ) -> ArrowRows | AsyncArrowRows:
     """Return the stream of a planned query."""

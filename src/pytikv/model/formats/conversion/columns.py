@@ -11,7 +11,7 @@ import inspect
 import json
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import cached_property
-from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, Protocol
 
 from pytikv.errors import InvalidArgument
 from pytikv.files.csv_rows import FILE_NULLS, BadRow, Note, ShortRow, is_blank
@@ -22,7 +22,6 @@ from pytikv.model.formats.conversion.text_values import has_texts
 from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import Field
 
-R = TypeVar("R")
 Numbered = tuple[int, Any]
 """A line number and its record."""
 Chunks = Iterable[tuple[Sequence[int], Sequence[Sequence[Any]]] | BadRow]
@@ -228,7 +227,7 @@ class EmptyKeyFinder(NamedTuple):
         return is_null and column.cells.one(cell) is DEFAULT
 
 
-class RowReader(Generic[R]):
+class RowReader[R]:
     """Converts rows with a fixed list of columns to records. `make` builds a record from a dict of field values."""
 
     def __init__(

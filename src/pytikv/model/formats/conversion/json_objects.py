@@ -13,7 +13,7 @@ import functools
 import json
 import re
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from pytikv._support.dates import datetime
 from pytikv.files.csv_layout import ExpectedColumns, join_names, match_names, refuse_duplicate_columns
@@ -29,8 +29,6 @@ from pytikv.model.formats.conversion.record_converter import AS_JSON, RecordConv
 from pytikv.model.formats.conversion.text_values import has_dates, has_numbers
 from pytikv.model.records.hints import aliases_of, input_names
 from pytikv.model.records.pydantic_schemas import code_gets_record
-
-R = TypeVar("R")
 
 _MAX_CACHED: Final = 1000
 _COMPACT_DATE: Final = re.compile(rb'"\d{8}(?:\d{6})?"')
@@ -66,7 +64,7 @@ def _spellings_of(converter: RecordConverter[Any]) -> NameMatcher | None:
     )
 
 
-class ObjectReader(Generic[R]):
+class ObjectReader[R]:
     """Converts the JSON objects of one file to records.
 
     Args:

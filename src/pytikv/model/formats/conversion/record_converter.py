@@ -26,7 +26,7 @@ import re
 import typing
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from pytikv.files.csv_layout import ExpectedColumns, join_names
 from pytikv.files.csv_rows import BadRow, Chunk, Note, QuotedText, null_markers
@@ -65,13 +65,11 @@ from pytikv.model.records.fields import Field
 from pytikv.model.records.framing import VERSION
 from pytikv.model.records.hints import aliases_of, arms, class_of, reachable
 
-R = TypeVar("R")
-
 _NAN: Final = re.compile(r'"(?:NaN|-?Infinity)"')
 _EXTRAS_FIELD: Final = Field(EXTRAS, Any, None, dict)
 
 
-class RecordConverter(Generic[R]):
+class RecordConverter[R]:
     r"""Converts the records of one class to and from JSON and CSV. Thread-safe, unlike the readers that it returns.
 
     Args:

@@ -14,7 +14,7 @@ import decimal
 import enum
 import uuid
 from collections.abc import Mapping, Sequence
-from typing import Any, Final, Literal, TypeVar, get_origin
+from typing import Any, Final, Literal, get_origin
 
 from pytikv._support.dates import datetime
 from pytikv.files.cells import Code, LongNumber, Unreadable, cell_text, check_digits, is_exact_integer, significant
@@ -27,8 +27,6 @@ from pytikv.model.records.fields import Field
 from pytikv.model.records.hints import arms, class_of, reachable
 from pytikv.model.records.scalars import BY_CLASS
 from pytikv.model.records.values import fits
-
-R = TypeVar("R")
 
 _PLAIN: Final = BY_CLASS.keys() - {str, datetime.datetime}
 """The classes whose values need no conversion, because no option of a load, such as `null`, affects them."""
@@ -51,7 +49,7 @@ def null_is_none(records: Records[Any], name: str) -> bool:
     return allows_none(field) and not any(getattr(arm, "__name__", "") == "UnsetType" for arm in arms(field.hint))
 
 
-def typed_reader(
+def typed_reader[R](
     converter: RecordConverter[R], names: Sequence[str], forms: Mapping[str, ValueFormat], *, has_null_texts: bool
 ) -> RowReader[R]:
     """Like `RecordConverter.columns`, but return a reader for rows of typed cells.

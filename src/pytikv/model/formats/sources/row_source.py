@@ -9,7 +9,7 @@ import os
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from pytikv.calls.iterators import note_committed
 from pytikv.errors import InvalidArgument, WrongType
@@ -475,12 +475,11 @@ def _opened_iterable(
 
 # --- mappings ---------------------------------------------------------------------------------------------------------
 
-R = TypeVar("R")
 
 _MAX_IGNORED: Final = 100
 
 
-class MappingReader(Generic[R]):
+class MappingReader[R]:
     """Converts the mappings of an iterable to records, and reports unknown keys to the load's `FieldMapping`."""
 
     def __init__(self, converter: RecordConverter[R]) -> None:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import dataclasses
 from collections import defaultdict
 from collections.abc import Callable, Mapping
-from typing import Final, TypeVar
+from typing import Final
 
 from pytikv.model.migrations.runner.history import is_ahead
 from pytikv.model.migrations.runner.records import Position, Running, TableRecord, file_of
@@ -25,9 +25,6 @@ from pytikv.model.schema.definition import stored_form
 from pytikv.model.schema.definition.evolution import check_schema
 from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.storage.location import TableLocation
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 _KEPT_VERSIONS: Final = 32
 _CATALOG_WORK: Final = (RowWork.LINK, RowWork.REMOVE, RowWork.DROP)
@@ -310,5 +307,5 @@ def with_version(folder: Folder, state: State) -> State:
     return state.with_folder(versions=(*others, folder.version)[-_KEPT_VERSIONS:])
 
 
-def _without(mapping: Mapping[K, V], key: K) -> dict[K, V]:
+def _without[K, V](mapping: Mapping[K, V], key: K) -> dict[K, V]:
     return {one: value for one, value in mapping.items() if one != key}

@@ -25,13 +25,11 @@ from __future__ import annotations
 import dataclasses
 import json
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, NamedTuple, Self, TypeVar
+from typing import Any, Final, NamedTuple, Self
 
 from pytikv.model.errors import SchemaError
 from pytikv.model.schema.definition.stored_description import without_empty
 from pytikv.model.storage.layout import object_key
-
-T = TypeVar("T")
 
 FORMAT: Final = 1
 END_OF_ADOPTION: Final = "/adoption"
@@ -205,7 +203,7 @@ def encode(record: TableRecord | FolderRecord | StoppedRun) -> bytes:
     return json.dumps({"format": FORMAT, **record.to_json()}, separators=(",", ":")).encode()
 
 
-def decode(value: bytes, from_json: Callable[[Mapping[str, Any]], T], table: str) -> T:
+def decode[T](value: bytes, from_json: Callable[[Mapping[str, Any]], T], table: str) -> T:
     """Decode a stored record. Raises SchemaError if it is damaged, or has a later format."""
     subject = f"the record of the migrations of table {table!r}"
     try:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Mapping
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from pytikv.codec.tuples import Desc
 from pytikv.model.errors import SchemaError
@@ -17,8 +17,6 @@ from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.schema.definition.source import Source, call, literal
 from pytikv.model.schema.definition.text import expression_source, index_arguments
 from pytikv.model.storage.table_schema import NAME, Index, IndexSchema, Part, index_name
-
-T = TypeVar("T")
 
 
 def checked_parts(spec: Any) -> tuple[Part, ...]:
@@ -52,7 +50,7 @@ def checked_index(spec: Any, *, is_unique: bool = False) -> IndexSchema:
     return index
 
 
-def _without(named: Mapping[str, T], name: str) -> dict[str, T]:
+def _without[T](named: Mapping[str, T], name: str) -> dict[str, T]:
     return {key: value for key, value in named.items() if key != name}
 
 

@@ -7,7 +7,7 @@ import contextvars
 import logging
 import math
 from collections.abc import Callable, Hashable, Iterator
-from typing import Any, Final, NamedTuple, TypeVar, TypeVarTuple, Unpack, cast
+from typing import Any, Final, NamedTuple, Unpack, cast
 
 from pytikv._support.interrupts import ignore_timeout, pass_interrupt
 from pytikv.calls.blocks import current_block, surrounding_transactions
@@ -44,9 +44,6 @@ from pytikv.observe.redaction import containing, quote_error
 from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.forks import in_child, notice_fork
 from pytikv.rt.locks import mutex
-
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
 
 
 class _QueueKey(NamedTuple):
@@ -95,7 +92,7 @@ class GroupCommit:
         """In a forked child, forget the parent's queues, whose calls will never finish here."""
         self._queues = {}
 
-    def run(self, fn: Callable[[Any, Unpack[Ts]], T], *args: *Ts, key: Hashable = None) -> T:
+    def run[*Ts, T](self, fn: Callable[[Any, Unpack[Ts]], T], *args: *Ts, key: Hashable = None) -> T:
         """Run `fn(txn, *args)` in this thread or task, and return its result or raise its error after the commit.
 
         Calls with equal keys may share a transaction, in which each function has a savepoint. The results are those of

@@ -9,7 +9,7 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from pytikv.calls.iterators import take_all
 from pytikv.codec.tuples import Desc
@@ -28,22 +28,20 @@ from pytikv.model.records.terms import Term
 from pytikv.model.records.values import Subject, ValueType
 from pytikv.model.storage.table_schema import Part, verdict
 
-R = TypeVar("R")
-
 _METHODS: Final = {"where": "where", "order_by": "order_by", "limit": "limit", "offset": "offset", "fields": "only"}
 """The methods of `Select` for the options that a caller may try to pass as keywords."""
 _FOR_BOOL: Final = "Write == None instead of `is None`"
 _FOR_OTHERS: Final = "Pass a client or transaction to the method that runs the query, as in select(...).all(db)"
 
 
-def checked_conditions(records: Records[R], given: Condition) -> tuple[Condition, ...]:
+def checked_conditions[R](records: Records[R], given: Condition) -> tuple[Condition, ...]:
     """Check that `given` reads only fields of this table, and split it at each top-level `&`."""
     given = given.resolved()
     check_subjects(records, given.subjects(), "a condition on")
     return given.parts if isinstance(given, AllOf) else (given,)
 
 
-def with_conditions(
+def with_conditions[R](
     types: FieldTypes[R], outer: object, query: Query, conditions: Sequence[object], fields: Mapping[str, object]
 ) -> Query:
     """Return `query` with the positional and keyword arguments of `where` added.
@@ -73,7 +71,7 @@ def with_conditions(
     return query.with_conditions(tuple(found))
 
 
-def check_constants(types: FieldTypes[R], condition: Condition) -> None:
+def check_constants[R](types: FieldTypes[R], condition: Condition) -> None:
     """Raise RowError if `condition` compares a field with a constant that the field can never have."""
     if suspect := suspect_constant(types, condition):
         raise types.records.error(suspect.text, suspect.field)
@@ -95,7 +93,7 @@ def functions_of(where: object) -> tuple[Callable[[Any], object], ...]:
     return where.each if isinstance(where, Functions) else ()
 
 
-def equality(types: FieldTypes[R], field: str, value: object) -> Condition:
+def equality[R](types: FieldTypes[R], field: str, value: object) -> Condition:
     """Return the condition `field == value` for a keyword argument of `select`. Raises RowError."""
     if (subject := types.accepted.get((field, type(value)))) is not None:
         return OneOf(subject, (value,))
@@ -107,7 +105,7 @@ def equality(types: FieldTypes[R], field: str, value: object) -> Condition:
     return condition
 
 
-def _checked_equality(types: FieldTypes[R], field: str, value: object) -> Condition:
+def _checked_equality[R](types: FieldTypes[R], field: str, value: object) -> Condition:
     if field in _METHODS and types.records.part(field) is None:
         raise types.records.error(
             f"has no field {field!r}. Options are methods: call {_METHODS[field]}(...) on the query"
@@ -134,7 +132,7 @@ def _checked_equality(types: FieldTypes[R], field: str, value: object) -> Condit
     return condition
 
 
-def _is_untyped_collection(types: FieldTypes[R], field: str) -> bool:
+def _is_untyped_collection[R](types: FieldTypes[R], field: str) -> bool:
     """Return True if `field` has no declared type, but is a repeated protobuf field or indexed by its elements."""
     if types.of(field).classes is not None:
         return False
@@ -154,7 +152,7 @@ def _instead_of_keyword(kind: ValueType, value: object) -> str:
     return ""
 
 
-def check_unique_values(types: FieldTypes[R], fields: Mapping[str, object]) -> None:
+def check_unique_values[R](types: FieldTypes[R], fields: Mapping[str, object]) -> None:
     """Raise RowError if `fields`, the keywords of a lookup by unique index, have a value that no row can have."""
     records = types.records
     for field, given in fields.items():
@@ -164,7 +162,7 @@ def check_unique_values(types: FieldTypes[R], fields: Mapping[str, object]) -> N
             raise records.error(text, field)
 
 
-def checked_order(types: FieldTypes[R], fields: Sequence[object]) -> tuple[Part, ...]:
+def checked_order[R](types: FieldTypes[R], fields: Sequence[object]) -> tuple[Part, ...]:
     """Check the arguments of `order_by`, and return each field with its sort direction."""
     parts: dict[str, Part] = {}
     for one in fields:
@@ -179,7 +177,7 @@ def checked_order(types: FieldTypes[R], fields: Sequence[object]) -> tuple[Part,
     return tuple(parts.values())
 
 
-def checked_fields(records: Records[R], fields: object) -> tuple[str, ...] | None:
+def checked_fields[R](records: Records[R], fields: object) -> tuple[str, ...] | None:
     """Check a list of field names or columns, and return the names. None, which means whole records, stays None."""
     if fields is None:
         return None
@@ -191,7 +189,7 @@ def checked_fields(records: Records[R], fields: object) -> tuple[str, ...] | Non
     return names
 
 
-def check_choice(types: FieldTypes[R], method: str, fields: Iterable[object], *, takes_properties: bool) -> None:
+def check_choice[R](types: FieldTypes[R], method: str, fields: Iterable[object], *, takes_properties: bool) -> None:
     """Raise RowError if one of `fields` is a column of another table, or a value that `method` cannot use.
 
     `method` is the name of the caller, such as `order_by` or `only`. `takes_properties` says whether it accepts
@@ -212,7 +210,7 @@ def check_choice(types: FieldTypes[R], method: str, fields: Iterable[object], *,
             raise records.error(f"is a property, which {method} cannot return: read whole records", name)
 
 
-def _check_term(types: FieldTypes[R], method: str, given: Any, *, takes_properties: bool) -> None:
+def _check_term[R](types: FieldTypes[R], method: str, given: Any, *, takes_properties: bool) -> None:
     """Raise RowError if `method` cannot use the nested or computed value `given`, such as `c.email.lower()`.
 
     Only a method that takes properties can use one, and usually only if the table has an index over it.
@@ -231,7 +229,7 @@ def _check_term(types: FieldTypes[R], method: str, given: Any, *, takes_properti
     raise records.error(f"is a {kind} value, which {method} cannot use: {advice}", name)
 
 
-def _refuse_foreign(records: Records[R], method: str, column: Column) -> None:
+def _refuse_foreign[R](records: Records[R], method: str, column: Column) -> None:
     """Raise RowError if `column` belongs to another table, and only has the same name as a field of this one.
 
     A column of another release of the table, or of a class that shares the field by inheritance, is accepted, because

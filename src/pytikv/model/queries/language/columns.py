@@ -6,8 +6,7 @@ import copy
 import decimal
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
 from enum import Enum
-from types import GenericAlias
-from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Optional, TypeAlias, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Optional, TypeVar, cast
 
 from pytikv.calls.iterators import take_all
 from pytikv.errors import WrongType
@@ -37,9 +36,7 @@ from pytikv.model.records.terms import FUNCTIONS, Term
 from pytikv.model.records.values import Subject, ValueType, names_of, owner_of
 from pytikv.model.storage.table_schema import DeclaredTable
 
-R = TypeVar("R")
-
-# The defaults keep `Column` and `Column[int]` valid.
+# Type parameters cannot declare their variance. The defaults keep `Column` and `Column[int]` valid.
 V_co = TypeVar("V_co", covariant=True, default=Any)
 A_contra = TypeVar("A_contra", contravariant=True, default=V_co)
 A_co = TypeVar("A_co", covariant=True, default=V_co)
@@ -75,7 +72,7 @@ class _NoSuchField(RowError, AttributeError):
     """The error for an unknown column. It is an AttributeError too, which `hasattr`, `copy` and `pickle` expect."""
 
 
-class _MustBeCalled(Generic[R]):
+class _MustBeCalled[R]:
     """A decorator for a `Column` method without arguments, so that using it without a call raises an error.
 
     Type checkers also accept a nested field of the same name, as in `c.box.length`.
@@ -110,9 +107,6 @@ class Column(Operand, Generic[V_co, A_contra]):
 
         def __add__(self, other: A_contra | _Summand) -> Formula: ...  # type: ignore[override]  # a column has a type
         def __sub__(self, other: A_contra | _Summand) -> Formula: ...  # type: ignore[override]  # as above
-    else:
-        # `Generic` would insist on both arguments.
-        __class_getitem__ = classmethod(GenericAlias)
 
     def __init__(self, of_field: ValueType, of_element: ValueType | None, path: Path | None = None) -> None:
         """Get columns from `Table.c`. This constructor is internal."""
@@ -403,16 +397,16 @@ class TypedColumn(Column[V_co, A_co]):  # type: ignore[type-var]  # the variance
     """
 
 
-Compared: TypeAlias = R | Column[R | None, Any]
+type Compared[R] = R | Column[R | None, Any]
 """The other side of a comparison: a value, or a column of such values."""
-_TextColumn: TypeAlias = Column[str | bytes | None, Any] | Column[Any, str] | Column[Any, bytes]
+type _TextColumn = Column[str | bytes | None, Any] | Column[Any, str] | Column[Any, bytes]
 """A column whose values may be str or bytes."""
 
 if TYPE_CHECKING:
-    _Summand: TypeAlias = Operand | float | Decimal | date | timedelta
+    type _Summand = Operand | float | Decimal | date | timedelta
     """The operands of `+` and `-` that a column accepts beside its own type."""
 
-    class _MethodOrColumn(Column, Generic[R]):
+    class _MethodOrColumn[R](Column):
         def __call__(self) -> R: ...
 
 
@@ -429,7 +423,7 @@ def _has_name(cls: type) -> bool:
     return issubclass(cls, Enum) or hasattr(cls, "name") or has_extras
 
 
-def name_of(field: R | Column) -> R | str:
+def name_of[R](field: R | Column) -> R | str:
     """Return the name of a `Column`, with the path of a nested or computed value. Return other objects unchanged."""
     if not isinstance(field, Column):
         return field
@@ -496,7 +490,7 @@ def _are_comparable(low: Any, high: Any) -> bool:
     return True
 
 
-class FieldTypes(Generic[R]):
+class FieldTypes[R]:
     """The types and columns of the fields and properties of one table. Threads may share it.
 
     `schema` is None for a class that has no table yet.

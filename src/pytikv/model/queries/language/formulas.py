@@ -12,7 +12,7 @@ import typing
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Mapping
 from types import MethodType
-from typing import Any, Final, Generic, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import RowError, shown
@@ -22,8 +22,6 @@ from pytikv.model.records.fields import is_flat
 from pytikv.model.records.hints import arms_but_none, per_class
 from pytikv.model.records.kinds import records_of
 from pytikv.model.records.values import NO_TABLE, Subject
-
-R = TypeVar("R")
 
 _OPERATORS: Final[Mapping[str, Callable[[Any, Any], object]]] = {
     "+": operator.add,
@@ -208,7 +206,7 @@ def _spelled(side: object) -> str:
     return shown(side)
 
 
-class Assignments(Generic[R]):
+class Assignments[R]:
     """The changes of an update, divided into constants (`given`) and `formulas`.
 
     The constructor raises RowError if a formula uses a column of another table.
@@ -257,7 +255,7 @@ class Assignments(Generic[R]):
         return self._records.error(f"cannot be {shown(formula)} in a row with {row}: {error}", name)
 
 
-def check_subjects(records: Records[R], subjects: Iterable[Subject], use: str) -> None:
+def check_subjects[R](records: Records[R], subjects: Iterable[Subject], use: str) -> None:
     """Raise RowError if one of `subjects` belongs to another table or class than `records`.
 
     `use` completes the message, as in "cannot use a condition on field ...".

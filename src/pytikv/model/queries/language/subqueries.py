@@ -14,7 +14,7 @@ import itertools
 import operator
 from abc import abstractmethod
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from typing import Any, Final, NamedTuple, TypeVar, cast
+from typing import Any, Final, NamedTuple, cast
 
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import RowError
@@ -27,7 +27,6 @@ from pytikv.model.records.values import Subject, ValueType, comparable
 
 # ruff: noqa: SLF001 (the methods of `Subquery` are hidden only from the users of `Select`)
 
-C = TypeVar("C", bound=Condition)
 
 AS_LIST: Final = "in_(subquery.all(db)), but first take None out of the list, or it selects the rows that have None"
 """The advice in error messages for a method that cannot take a subquery."""
@@ -258,7 +257,9 @@ class SubqueryUse(NamedTuple):
 Results = Mapping[SubqueryUse, Collection[Row]]
 
 
-def leaves_of(conditions: Iterable[Condition], cls: type[C], is_negated: bool = False) -> list[tuple[C, bool]]:
+def leaves_of[C: Condition](
+    conditions: Iterable[Condition], cls: type[C], is_negated: bool = False
+) -> list[tuple[C, bool]]:
     """Return all conditions of class `cls` within `conditions`, each with whether it is negated."""
     found: list[tuple[C, bool]] = []
     waiting = list(zip(conditions, itertools.repeat(is_negated)))

@@ -10,7 +10,6 @@ from __future__ import annotations
 import dataclasses
 import enum
 from collections.abc import Iterator, Sequence
-from typing import Generic, TypeVar
 
 from pytikv.model.errors import RowError
 from pytikv.model.queries.language.aggregates import Aggregate, Max, Min, field_of
@@ -25,10 +24,8 @@ from pytikv.model.records.values import ValueType
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.table_schema import IndexSchema, Part
 
-R = TypeVar("R")
 
-
-class AggregatePlanner(Generic[R]):
+class AggregatePlanner[R]:
     """Chooses the cheapest way to read the fields that an aggregate needs from all rows of a query.
 
     Args:

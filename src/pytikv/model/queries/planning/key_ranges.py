@@ -11,7 +11,7 @@ import itertools
 import math
 import operator
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from pytikv.model.errors import RowError
 from pytikv.model.queries.language.columns import FieldTypes
@@ -30,8 +30,6 @@ from pytikv.model.records.values import ValueType
 from pytikv.model.storage.key_encoding import Range
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.table_schema import IndexSchema
-
-R = TypeVar("R")
 
 MAX_RANGES: Final = 1024
 """If a path needs more ranges than this, a field becomes a filter if possible. Points do not count."""
@@ -60,7 +58,7 @@ class Request(NamedTuple):
     is_wide: bool = False
 
 
-class PlanBuilder(Generic[R]):
+class PlanBuilder[R]:
     """Builds a `QueryPlan` from an access path and the values of a query, for one table."""
 
     def __init__(self, layout: Layout, types: FieldTypes[R]) -> None:

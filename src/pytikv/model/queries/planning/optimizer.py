@@ -13,7 +13,7 @@ import contextlib
 import functools
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from pytikv.model.errors import RowError
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, NoneOf
@@ -46,8 +46,6 @@ from pytikv.model.queries.planning.plans import (
 from pytikv.model.queries.planning.prepared import PreparedPlans
 from pytikv.model.storage.table_schema import Part
 
-R = TypeVar("R")
-
 MAX_ARMS: Final = 64
 """The most arms of a union. A longer chain of `|` over several fields is evaluated as a filter."""
 _MAX_DEPTH: Final = 16
@@ -64,7 +62,7 @@ class _Task(NamedTuple):
     left_out: frozenset[str]
 
 
-class Optimizer(Generic[R]):
+class Optimizer[R]:
     """Plans the queries of one table, including the candidates of their plan races. Threads may share it."""
 
     def __init__(self, planner: Planner[R], key_fields: Sequence[str]) -> None:

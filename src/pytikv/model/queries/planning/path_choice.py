@@ -20,7 +20,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Iterator, Mapping
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.expressions.nodes import Expression
@@ -34,9 +34,6 @@ from pytikv.model.storage.key_encoding import path_name
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.table_schema import Index, IndexSchema, Part, index_name, table_schema
 
-R = TypeVar("R")
-
-
 _SCAN: Final = "call allow_scan()"
 _SORT: Final = "To sort the matching rows in memory, call allow_sort()"
 _STORED_ORDER: Final = "for the order of the stored keys, leave out order_by(), and call reverse() to begin at the end"
@@ -46,7 +43,7 @@ _FILTERS: Final = (
 )
 
 
-class PathChoice(Generic[R]):
+class PathChoice[R]:
     """Chooses the access path for the queries of one shape, or explains why there is none."""
 
     def __init__(self, layout: Layout, records: Records[R], shape: Shape) -> None:

@@ -16,7 +16,7 @@ from __future__ import annotations
 import contextlib
 import functools
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from pytikv.model.errors import RowError
 from pytikv.model.queries.language.columns import FieldTypes
@@ -38,8 +38,6 @@ from pytikv.model.queries.planning.plans import FIRST_KEYS, Pending, QueryPlan, 
 from pytikv.model.queries.planning.searches import FILTER, SINGLE, Kind, Search, further_searches, searches_of
 from pytikv.model.storage.layout import Layout
 
-R = TypeVar("R")
-
 MAX_SHAPES: Final = 256
 """The most query shapes for which a table caches access paths, and the most prepared plans."""
 _NOTHING: Final = frozenset[str]()
@@ -55,7 +53,7 @@ class Compiled(NamedTuple):
     has_alternatives: bool
 
 
-class Planner(Generic[R]):
+class Planner[R]:
     """Plans the queries of one table. Threads may share it."""
 
     def __init__(self, layout: Layout, types: FieldTypes[R]) -> None:

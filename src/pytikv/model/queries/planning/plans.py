@@ -16,7 +16,7 @@ import bisect
 import dataclasses
 import operator
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from pytikv.codec.tuples import encode
 from pytikv.errors import InvalidArgument
@@ -379,7 +379,7 @@ class AfterSubqueries(NamedTuple):
     """Whether this candidate reads all subqueries that can be read. Once it has, no other one can be cheaper."""
 
 
-Node: TypeAlias = QueryPlan | CheapestOf | UnionOf | AfterSubqueries
+type Node = QueryPlan | CheapestOf | UnionOf | AfterSubqueries
 
 
 class Tree(NamedTuple):

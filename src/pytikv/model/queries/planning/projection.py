@@ -6,13 +6,11 @@ taken only where it is known to give the same result. Otherwise the records are 
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.plans import QueryPlan
 from pytikv.model.rows.by_key import Rows
-
-R = TypeVar("R")
 
 
 class Projection(NamedTuple):
@@ -30,7 +28,7 @@ RECORDS: Final = Projection(None)
 _ENTRY_KEYS: Final = Projection((), from_entries=True, keys_only=True)
 
 
-def projection_of(rows: Rows[R], plan: QueryPlan, query: Query, *, trusts_entries: bool = True) -> Projection:
+def projection_of[R](rows: Rows[R], plan: QueryPlan, query: Query, *, trusts_entries: bool = True) -> Projection:
     """Return the least that `query` must read of each row of `plan`.
 
     `trusts_entries` is False if the reader may see index entries whose rows have changed.
@@ -69,7 +67,7 @@ def projection_of(rows: Rows[R], plan: QueryPlan, query: Query, *, trusts_entrie
     return Projection(_unique(fields + index.fields))
 
 
-def _are_exact(rows: Rows[R], plan: QueryPlan, fields: tuple[str, ...]) -> bool:
+def _are_exact[R](rows: Rows[R], plan: QueryPlan, fields: tuple[str, ...]) -> bool:
     """Return True if decoding only `fields` and the plan's index fields gives the same values as the whole record.
 
     That may not be so if the table's class has validators, which can change a field.
@@ -82,14 +80,14 @@ def _are_exact(rows: Rows[R], plan: QueryPlan, fields: tuple[str, ...]) -> bool:
     return rows.inexact_fields.isdisjoint([*fields, *(index.fields if index else ()), schema.expires])
 
 
-def needed_groups(rows: Rows[R], projection: Projection) -> list[str]:
+def needed_groups[R](rows: Rows[R], projection: Projection) -> list[str]:
     """Return the field groups that hold the fields of `projection`."""
     if projection.fields is None:
         return list(rows.schema.groups)
     return [group for group in rows.groups_of(projection.fields) if group is not None]
 
 
-def may_drop_rows(rows: Rows[R], plan: QueryPlan, query: Query) -> bool:
+def may_drop_rows[R](rows: Rows[R], plan: QueryPlan, query: Query) -> bool:
     """Return True if the ranges of a plan may hold rows or entries that are not part of the result."""
     has_conditions = bool(plan.filters) or query.where is not None
     return has_conditions or plan.has_repeats or rows.schema.expires is not None

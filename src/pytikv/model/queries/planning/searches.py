@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import operator
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence, Set
-from typing import Any, Final, Literal, NamedTuple, TypeVar
+from typing import Any, Final, Literal, NamedTuple
 
 from pytikv.model.errors import SchemaError
 from pytikv.model.expressions.evaluation import finds_none, implies, is_unset_class
@@ -21,8 +21,6 @@ from pytikv.model.records.terms import Term
 from pytikv.model.records.values import ValueType
 from pytikv.model.storage.table_schema import DeclaredTable
 from pytikv.settings.strictness import warn_caller
-
-R = TypeVar("R")
 
 Kind = Literal["value", "none", "number", "list", "range", "all", "except", "prefix", "mixed", "filter"]
 """The kind of a search.
@@ -70,7 +68,7 @@ _Usable = dict[Condition, Condition]
 _field_of: Final = operator.attrgetter("field")
 
 
-def searches_of(conditions: Sequence[Condition], types: FieldTypes[R], *, trusts_types: bool) -> dict[str, Search]:
+def searches_of[R](conditions: Sequence[Condition], types: FieldTypes[R], *, trusts_types: bool) -> dict[str, Search]:
     """Return a search for each field that the conditions read.
 
     With `trusts_types`, each value is searched only in its own class, whatever the field's type is.
@@ -95,7 +93,7 @@ def equality_searches(conditions: Sequence[Condition], plain_fields: Set[str]) -
     return found
 
 
-def _combined_searches(
+def _combined_searches[R](
     conditions: Sequence[Condition], types: FieldTypes[R], *, trusts_types: bool
 ) -> dict[str, Search]:
     by_field: dict[str, _Usable] = {}
@@ -117,7 +115,7 @@ def _combined_searches(
     return found
 
 
-def further_searches(
+def further_searches[R](
     conditions: Sequence[Condition], types: FieldTypes[R], *, trusts_types: bool
 ) -> list[tuple[str, Search]]:
     """Return other possible searches for the fields of the conditions, as (field, search) pairs for a plan race."""

@@ -12,7 +12,7 @@ import functools
 import operator
 import types
 from collections.abc import Awaitable, Callable, Collection, Sequence
-from typing import Any, Final, Generic, TypeVar, cast
+from typing import Any, Final, cast
 
 from pytikv.client.txn.for_tables.access import Reader, ReadsAhead, can_read_ahead, is_serializable, reads_newest
 from pytikv.model.errors import RowError, SchemaError
@@ -45,15 +45,13 @@ from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.table_schema import IndexSchema
 from pytikv.model.storage.walk import Found
 
-R = TypeVar("R")
-
 Finish = Callable[[Reads, Sequence[Any]], Awaitable[Sequence[Any]]]
 """Converts a page of rows to one result each, for example by adding related rows through the query's `Reads`."""
 
 _rows_read: Final = operator.attrgetter("rows_read")
 
 
-class RowPages(Generic[R]):
+class RowPages[R]:
     """Runs a query, and returns its rows in pages, as records or dicts. Use it in one task or thread at a time.
 
     Args:
@@ -410,12 +408,12 @@ class RowPages(Generic[R]):
         return Dropping(step, Matching(function, self._rows.records, fields, demand.rows, self._errors))
 
 
-def _pairs_are_rows(txn: Reader, rows: Rows[R], plan: QueryPlan, query: Query) -> bool:
+def _pairs_are_rows[R](txn: Reader, rows: Rows[R], plan: QueryPlan, query: Query) -> bool:
     """Return True if each stored pair of `plan` is a row of the result, so that an offset can skip bare keys."""
     return projection_of(rows, plan, query._replace(fields=()), trusts_entries=trusts_entries(txn)).keys_only
 
 
-class _StepBuilder(Generic[R]):
+class _StepBuilder[R]:
     """Turns a tree of candidates into steps that return rows in the form `query.fields`.
 
     The steps begin after the position `after`, which belongs to the plan `fixed`.
@@ -517,7 +515,7 @@ async def with_subqueries(txn: Reader, plan: QueryPlan, reads: Reads | None = No
     return plan_with(await read_whole(reads or Reads(txn), subqueries, changes_rows))
 
 
-async def prepared(
+async def prepared[R](
     txn: Reader, rows: Rows[R], plan: QueryPlan, *, is_resumed: bool, reads: Reads | None = None
 ) -> QueryPlan:
     """Return the plan to run: with its subqueries read, and on an index that is built. Raises SchemaError.
@@ -539,7 +537,7 @@ async def prepared(
     return plan.in_layout(rows.layout)
 
 
-async def _usable_plan(txn: Reader, rows: Rows[R], plan: QueryPlan) -> QueryPlan:
+async def _usable_plan[R](txn: Reader, rows: Rows[R], plan: QueryPlan) -> QueryPlan:
     """Return a plan, or the best other one if its index is not built. Raises SchemaError if there is no other."""
     try:
         return await _usable(txn, rows, plan, asks_again=False)
@@ -548,7 +546,7 @@ async def _usable_plan(txn: Reader, rows: Rows[R], plan: QueryPlan) -> QueryPlan
         return await _usable(txn, rows, plan, asks_again=True)
 
 
-async def _usable(txn: Reader, rows: Rows[R], plan: QueryPlan, *, asks_again: bool) -> QueryPlan:
+async def _usable[R](txn: Reader, rows: Rows[R], plan: QueryPlan, *, asks_again: bool) -> QueryPlan:
     errors: list[SchemaError] = []
     while plan.index is not None:
         try:
@@ -564,7 +562,7 @@ async def _usable(txn: Reader, rows: Rows[R], plan: QueryPlan, *, asks_again: bo
     return plan
 
 
-async def tree_of(txn: Reader, rows: Rows[R], plan: QueryPlan) -> Tree | None:
+async def tree_of[R](txn: Reader, rows: Rows[R], plan: QueryPlan) -> Tree | None:
     """Return the candidates of `plan` that need only built indexes, or None if the plan itself must run.
 
     Raises SchemaError if the plan cannot run by itself, and every candidate needs an index that is not built.
@@ -583,7 +581,7 @@ async def tree_of(txn: Reader, rows: Rows[R], plan: QueryPlan) -> Tree | None:
     return tree
 
 
-async def _unbuilt(txn: Reader, rows: Rows[R], plan: QueryPlan, *, asks_again: bool) -> dict[str, SchemaError]:
+async def _unbuilt[R](txn: Reader, rows: Rows[R], plan: QueryPlan, *, asks_again: bool) -> dict[str, SchemaError]:
     """Return the error for each index that a query might use, but that is not built."""
     assert plan.shape is not None
     fields = {*plan.searches, *(part.field for part in plan.shape.order), *rows.schema.key_fields}

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import typing
 from collections.abc import Sequence
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.model.errors import SchemaError
@@ -29,10 +29,8 @@ from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.entry_pages import EntryPage
 from pytikv.model.storage.table_schema import Part
 
-R = TypeVar("R")
 
-
-class Grouping(Generic[R]):
+class Grouping[R]:
     """Runs one call of `aggregate`, `group_by`, `distinct` or `count_by`."""
 
     def __init__(self, rows: Rows[R], types: FieldTypes[R], optimizer: Optimizer[R]) -> None:

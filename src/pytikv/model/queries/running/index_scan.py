@@ -14,7 +14,7 @@ import functools
 import operator
 import traceback
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Final, Generic, NamedTuple, TypeVar, cast
+from typing import Any, Final, NamedTuple, cast
 
 from pytikv.client.pages import Paging
 from pytikv.client.txn.for_tables.access import Reader, has_writes, is_serializable, reads_newest
@@ -49,8 +49,6 @@ from pytikv.model.records.values import Subject, comparable
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.walk import Found
 from pytikv.settings.strictness import warn_caller
-
-R = TypeVar("R")
 
 MAX_FETCHED: Final = 512
 """The most rows that are fetched by key or decoded at once, since their size is not known in advance."""
@@ -109,7 +107,7 @@ def paging_for(plan: QueryPlan, demand: Demand, *, keys_only: bool, meter: CostM
     return Paging(first, growth=max(1, MAX_FETCHED // first), wanted=wanted), min(first, MAX_FETCHED)
 
 
-class IndexScan(Generic[R]):
+class IndexScan[R]:
     """The step that reads one plan after the position `after`, and returns its rows in the form `query.fields`."""
 
     # The initial values are in the class, because every query makes such an object.
@@ -368,8 +366,6 @@ def trusts_entries(txn: Reader) -> bool:
 # 5. A row with such a *type mismatch* does not meet the condition, just as an index does not find it. The application
 # may mean that, so a read only warns. A write raises RowError.
 
-C = TypeVar("C", bound=Condition)
-
 
 class Filter:
     """Applies the filters of `plan` to pages of rows of the form `fields`.
@@ -510,7 +506,7 @@ def _watched(condition: Condition, rules: _Rules, is_nested: bool) -> Condition:
     return condition
 
 
-class _Watched(Condition, Generic[C]):
+class _Watched[C: Condition](Condition):
     """A condition that raises RowError for a type mismatch, or warns of the first one."""
 
     __slots__ = ("_has_warned", "_inner", "_raises")

@@ -15,7 +15,7 @@ import itertools
 import operator
 import types
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
-from typing import Any, Final, Generic, TypeVar, cast
+from typing import Any, Final, cast
 
 from pytikv._support.dates import datetime
 from pytikv.client.txn.for_tables.access import Reader, reads_newest
@@ -28,8 +28,6 @@ from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import is_expired, time_of
 from pytikv.model.storage.entry_pages import EntryPage
 from pytikv.model.storage.walk import Found
-
-R = TypeVar("R")
 
 _MAX_FIRSTS: Final = 100_000
 """The most rows whose first entry a scan of an index over elements caches. A forgotten one is computed again."""
@@ -83,7 +81,7 @@ def _are_present(rows: Iterable[object]) -> Iterator[bool]:
     return map(operator.is_not, rows, itertools.repeat(None))
 
 
-def rereads_rows(txn: Reader, rows: Rows[R], projection: Projection) -> bool:
+def rereads_rows[R](txn: Reader, rows: Rows[R], projection: Projection) -> bool:
     """Return True if a row must be read again with its field groups, so that all its values have one timestamp."""
     return bool(rows.schema.groups) and reads_newest(txn) and bool(needed_groups(rows, projection))
 
@@ -95,7 +93,7 @@ def keys_of_rows(plan: QueryPlan, pairs: Sequence[Found]) -> Sequence[bytes]:
     return EntryPage(plan.layout, plan.index, pairs, plan.head_size).encoded_keys
 
 
-class Loader(Generic[R]):
+class Loader[R]:
     """Turns the stored pairs of one index scan into rows, and fetches the rows of index entries."""
 
     __slots__ = ("_at_hand", "_firsts", "_own", "_plan", "_projection", "_read", "_rows", "_txn")

@@ -10,7 +10,7 @@ import functools
 import logging
 import weakref
 from collections.abc import Callable, Coroutine
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from pytikv.client.txn.for_tables.access import Reader, is_observed
 from pytikv.model.queries.planning.access_paths import Shape
@@ -22,9 +22,8 @@ from pytikv.model.storage.table_schema import DeclaredTable
 from pytikv.observe.tables import table_of
 from pytikv.observe.telemetry import current_record
 
-T = TypeVar("T")
-_Work = Coroutine[object, None, T]
-_Source = Callable[[], _Work[T]]
+type _Work[T] = Coroutine[object, None, T]
+type _Source[T] = Callable[[], _Work[T]]
 
 
 logger: Final = logging.getLogger("pytikv")
@@ -85,12 +84,12 @@ class RunningQuery(Protocol):
         ...
 
 
-def noted(pages: RunningQuery, work: _Work[T]) -> _Work[T]:
+def noted[T](pages: RunningQuery, work: _Work[T]) -> _Work[T]:
     """Wrap `work`, which reads from `pages`, so that metrics and traces get its index and row counts, if enabled."""
     return _noted(pages, work) if is_observed(pages.txn) else work
 
 
-async def _noted(pages: RunningQuery, work: _Work[T]) -> T:
+async def _noted[T](pages: RunningQuery, work: _Work[T]) -> T:
     read, returned = pages.rows_read, pages.rows_returned
     try:
         return await work
@@ -100,7 +99,7 @@ async def _noted(pages: RunningQuery, work: _Work[T]) -> T:
             record.note(index=index, rows_read=pages.rows_read - read, rows_returned=pages.rows_returned - returned)
 
 
-def page_source(pages: RunningQuery, operation: str, next_page: _Source[T]) -> _Source[T]:
+def page_source[T](pages: RunningQuery, operation: str, next_page: _Source[T]) -> _Source[T]:
     """Wrap `next_page`, which reads from `pages`, so that each page is recorded as an `operation`, if enabled."""
     if not is_observed(pages.txn):
         return next_page
@@ -108,7 +107,7 @@ def page_source(pages: RunningQuery, operation: str, next_page: _Source[T]) -> _
     return lambda: next_page() if pages.is_done else run()
 
 
-async def _page(_: object, pages: RunningQuery, shared: dict[str, object], next_page: _Source[T]) -> T:
+async def _page[T](_: object, pages: RunningQuery, shared: dict[str, object], next_page: _Source[T]) -> T:
     page = await _noted(pages, next_page())
     if (record := current_record()) is not None and table_of(record) is not None:
         record.note(query=shared, is_end=not page or pages.is_done)

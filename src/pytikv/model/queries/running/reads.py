@@ -14,7 +14,7 @@ import functools
 import math
 import types
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping, Sequence
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from pytikv.client.txn.for_tables.access import (
     ParallelReads,
@@ -37,7 +37,6 @@ FREE_REQUESTS: Final = 32
 """The number of a candidate's first requests that cost nothing, since holding them back would add round trips."""
 
 
-T = TypeVar("T")
 Clock = Callable[[], float]
 
 _REQUESTS_FOR_A_QUERY: Final = 4
@@ -218,7 +217,7 @@ _Stop = _Jobs | _Keys | _Result
 """The reason why a paused query has stopped: it waits for scans or for keys, or it has its result."""
 
 
-async def in_lockstep(reads: Reads, queries: Sequence[Callable[[Reads], Coroutine[Any, Any, T]]]) -> list[T]:
+async def in_lockstep[T](reads: Reads, queries: Sequence[Callable[[Reads], Coroutine[Any, Any, T]]]) -> list[T]:
     """Run `queries` side by side with shared round trips, and return their results.
 
     Each function must read through the `Reads` that it is called with.
@@ -266,7 +265,7 @@ def paused_reads(reads: Reads, meter: CostMeter | None) -> Reads:
     return reads.as_jobs(_run, meter)
 
 
-class PausedCall(Generic[T]):
+class PausedCall[T]:
     """Runs `function` as a coroutine that pauses at each request, so that its owner can batch or delay requests.
 
     The function must read through `paused_reads`. After `take`, it is called again for the next result.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 from collections.abc import Callable, Collection, Coroutine, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.queries.language.conditions import Condition
@@ -32,8 +32,6 @@ from pytikv.model.queries.running.reads import (
 )
 from pytikv.model.queries.running.steps import MAX_HELD, raise_final
 from pytikv.model.records.values import comparable
-
-T = TypeVar("T")
 
 _PROBED_AT_ONCE: Final = 512
 _KEYS_FOR_A_REQUEST: Final = 16
@@ -115,7 +113,7 @@ class CorrelatedQuery:
             read = functools.partial(read_whole, paused_reads(reads, self._reading_meter), uses, query.changes_rows)
             self._reading = PausedCall(read, self._reading_meter)
 
-    async def run(self, work: Callable[[Reads, Query], Coroutine[Any, Any, T]]) -> T:
+    async def run[T](self, work: Callable[[Reads, Query], Coroutine[Any, Any, T]]) -> T:
         """Return the result of `work`, which runs the query for some values. `work` may be abandoned and restarted."""
         self._query = await with_subqueries_read(self._reads, self._query)
         if (reading := self._reading) is not None:

@@ -10,7 +10,7 @@ A query that decodes only some fields has not used the others, so these are remo
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from pytikv.client.txn.for_tables.access import CountedPage, Progress, Unused, existence
 from pytikv.model.queries.planning.plans import QueryPlan
@@ -20,8 +20,6 @@ from pytikv.model.queries.running.ties import following_with_ties
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.entry_pages import EntryPage
 from pytikv.model.storage.walk import Found
-
-T = TypeVar("T")
 
 
 def followed(reads: Reads, usage: ReadUsage, rows: Rows[Any], projection: Projection) -> Reads:
@@ -63,7 +61,7 @@ class ReadUsage:
         """Record which `pairs` of the latest page were returned as rows of the result."""
         self._returned = [key for key, _ in pairs]
 
-    def counted(self, rows: Sequence[T]) -> Sequence[T]:
+    def counted[T](self, rows: Sequence[T]) -> Sequence[T]:
         """Wrap the returned `rows` to count how many an iterating caller takes before it stops."""
         page = CountedPage(list(rows))
         self._progress = page.progress

@@ -9,7 +9,6 @@ from __future__ import annotations
 import functools
 import itertools
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Generic, TypeVar
 
 from pytikv.client.txn.for_tables.access import Reader, max_txn_bytes, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -31,13 +30,10 @@ from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.hooks import Pending
 from pytikv.model.storage.table_schema import IndexSchema
 
-R = TypeVar("R")
-T = TypeVar("T")
-
 _NextKeys = Callable[[], Awaitable[Sequence[bytes]]]
 
 
-class AtomicChange(Generic[R]):
+class AtomicChange[R]:
     """One update of all rows of a query, or a delete if `assignments` is None. It can be run again after a conflict."""
 
     def __init__(
@@ -67,7 +63,7 @@ class AtomicChange(Generic[R]):
         nothing: list[R] = []
         return await self._run(txn, self._records, nothing)
 
-    async def _run(
+    async def _run[T](
         self, txn: AsyncTransaction, write: Callable[[AsyncTransaction, list[bytes]], Awaitable[T]], nothing: T
     ) -> T:
         keys = await self._chosen_by_built_indexes(txn)
@@ -195,7 +191,7 @@ async def _no_more_keys() -> Sequence[bytes]:
 # A subquery's result is as old as the snapshot, so it cannot decide about a newer version. That is a conflict.
 
 
-class Recheck(Generic[R]):
+class Recheck[R]:
     """Evaluates the conditions of a query on the records that are about to be changed.
 
     A subquery that the plan has not read is probed for these records, unless `results` has its values.

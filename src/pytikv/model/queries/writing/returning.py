@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Coroutine, Sequence
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
+from typing import TYPE_CHECKING, Any, overload
 
 from pytikv.model.records.classes import Records
 from pytikv.model.storage.dispatch import AsyncWritable, Writable
@@ -12,10 +12,8 @@ from pytikv.model.storage.dispatch import AsyncWritable, Writable
 if TYPE_CHECKING:
     from pytikv.model.queries.writing.calls import Writes
 
-T = TypeVar("T")
 
-
-class Returning(Generic[T]):
+class Returning[T]:
     """The `update` and `delete` of a query, made by `Select.returning`. Threads and tasks may share it.
 
     They return a list in the form of `Select.all`: records, dicts after `only`, or values after `values`. It has the

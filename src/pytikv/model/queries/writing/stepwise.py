@@ -18,7 +18,7 @@ import inspect
 import itertools
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any, Final, Generic, TypeVar, cast
+from typing import Any, Final, cast
 
 from pytikv.client.pages import Paging
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -55,13 +55,11 @@ from pytikv.model.storage.passes import Pass
 from pytikv.model.storage.table_schema import DeclaredTable
 from pytikv.model.storage.walk import ChangeResult, Found, OnProgress, Pace, Progress, Spans, StepSpans
 
-R = TypeVar("R")
-
 _CONSTANTS: Final = frozenset({type(None), bool, int, float, str, bytes, datetime.datetime, datetime.date})
 _COLUMN: Final = re.compile(r"\bc\.(\w+)")
 
 
-class StepwiseChange(Generic[R]):
+class StepwiseChange[R]:
     """A job that updates each row of `query` with the changes that `function` returns. Without one, it deletes them."""
 
     def __init__(self, rows: Rows[R], plan: QueryPlan, query: Query, function: Callable[[R], object] | None) -> None:

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Coroutine, Iterable, Mapping
-from typing import Any, Final, Generic, TypeVar, cast, overload
+from typing import Any, Final, cast, overload
 
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import shown
@@ -14,13 +14,11 @@ from pytikv.model.queries.per_table import Queries
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.dispatch import AsyncWritable, Writable, WriteNeeds, listed, locking_missing_rows, writing
 
-R = TypeVar("R")
-
 _UPSERT: Final = WriteNeeds("upsert", may_extend_expiry=True)
 _UPDATE_MANY: Final = WriteNeeds("update_many", may_extend_expiry=True, has_many_rows=True)
 
 
-class TableUpdates(Generic[R]):
+class TableUpdates[R]:
     """The base class that gives `Table` its methods `upsert` and `update_many`."""
 
     rows: Rows[R]

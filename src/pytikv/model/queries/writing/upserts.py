@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Mapping, Sequence
-from typing import Any, Generic, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from pytikv.client.txn.for_tables.access import backend_of, can_read_ahead, has_written, reads_newest, snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -26,10 +26,8 @@ from pytikv.model.rows.writer import Compute
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.table_schema import IndexSchema
 
-R = TypeVar("R")
 
-
-def check_record(rows: Rows[R], record: R, changes: Mapping[str, object] | None = None) -> None:
+def check_record[R](rows: Rows[R], record: R, changes: Mapping[str, object] | None = None) -> None:
     """Raise RowError if `record` or the values in `changes` do not fit the class. An id may still be missing."""
     records, ids = rows.records, rows.writer.ids
     if ids is not None and ids.is_needed(record):
@@ -40,7 +38,7 @@ def check_record(rows: Rows[R], record: R, changes: Mapping[str, object] | None 
         records.check(records.replace(record, records.typed_changes(changes)))
 
 
-def values_of(rows: Rows[R], record: R, names: Sequence[str] | None) -> dict[str, object]:
+def values_of[R](rows: Rows[R], record: R, names: Sequence[str] | None) -> dict[str, object]:
     """Return the values that `record` has in the fields `names`, or in all updatable fields if that is None."""
     records = rows.records
     check_record(rows, record)
@@ -52,7 +50,7 @@ def values_of(rows: Rows[R], record: R, names: Sequence[str] | None) -> dict[str
     return {name: values[name] for name in names}
 
 
-class Upsert(Generic[R]):
+class Upsert[R]:
     """One call of `upsert`, which finds the existing row by the fields `by`. A retry may run it again."""
 
     def __init__(

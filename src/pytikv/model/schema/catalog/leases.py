@@ -21,7 +21,7 @@ import contextlib
 import math
 import weakref
 from collections.abc import Callable, Coroutine, Hashable, Iterable, Mapping, Sequence
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from pytikv.calls.current import end_of_call, seconds_of_call
 from pytikv.client.connections.shared_loads import SharedLoads
@@ -42,8 +42,6 @@ from pytikv.errors import DeadlineExceeded, TikvError, TransactionAborted
 from pytikv.model.schema.catalog.row import CatalogRow
 from pytikv.rt.locks import mutex
 from pytikv.types import Timestamp
-
-T = TypeVar("T")
 
 LEASE_S = 2.0
 """How long a view is valid. It is part of the table format, so all processes must use the same value."""
@@ -103,7 +101,7 @@ def has_ending_cascades(backend: TxnBackend) -> bool:
     return any(one.ending_cascades for one in tables)
 
 
-async def share(backend: TxnBackend, key: Hashable, load: Callable[[], Coroutine[Any, Any, T]], calls: int = 1) -> T:
+async def share[T](backend: TxnBackend, key: Hashable, load: Callable[[], Coroutine[Any, Any, T]], calls: int = 1) -> T:
     """Return the result of `load`. Concurrent callers with the same `key` share one run of it.
 
     The timeout is that of one client call, multiplied by `calls`.

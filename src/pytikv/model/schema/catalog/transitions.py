@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import OwnTransaction, Reader, snapshot_at
@@ -23,9 +23,6 @@ from pytikv.model.schema.catalog.write_plans import Declaration, initial_catalog
 from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.table_schema import DeclaredTable
 from pytikv.model.storage.text_layout import overlap
-
-T = TypeVar("T")
-
 
 _ATTEMPTS: Final = 20
 
@@ -78,7 +75,7 @@ class Transitions:
         self._backend = backend
         self._leases = Leases.of(backend, self._key)
 
-    async def change(self, edit: Callable[[AsyncTransaction, CatalogRow], Awaitable[T]]) -> T:
+    async def change[T](self, edit: Callable[[AsyncTransaction, CatalogRow], Awaitable[T]]) -> T:
         """Read the catalog row, let `edit` modify it, and write it if it has changed. `edit` may run repeatedly.
 
         Raises SchemaError if the row would change in a table that is being replicated from another database.

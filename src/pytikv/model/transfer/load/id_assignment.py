@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.files.csv_rows import BadRow
@@ -21,8 +21,6 @@ from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.ids import Ids
 from pytikv.model.rows.unset_keys import numbering_fields, replacement_refused
 
-R = TypeVar("R")
-
 _FIRST_STOCK: Final = 256
 _MAX_STOCK: Final = 1 << 16
 _LOOK_AHEAD: Final = 1000
@@ -30,7 +28,7 @@ _LOOK_AHEAD: Final = 1000
 _NO_ID: Final = "the row has no id, but others have one: load new rows separately, so that they get ids"
 
 
-class IdAssigner(Generic[R]):
+class IdAssigner[R]:
     """Assigns the ids of one load, and checks rows whose keys are not set.
 
     Filling a wave is synchronous, so ids come from a stock that is reserved in advance. The wave ends when the stock is

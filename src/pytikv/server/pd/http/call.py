@@ -12,7 +12,7 @@ import dataclasses
 import json
 import re
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import parse_qs
 
 from pytikv.rt.interface import Runtime
@@ -21,7 +21,6 @@ from pytikv.server.pd.coordinator import Coordinator
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.settings import Settings
 
-_T = TypeVar("_T")
 _MAX_U64: Final = (1 << 64) - 1
 _MAX_I64: Final = (1 << 63) - 1
 _GO: Final[dict[type, str]] = {
@@ -91,7 +90,7 @@ class Call:
         """Decode a key according to the parameter ``format``. Raises PageError."""
         return unhex(data.decode("latin-1")) if self.value("format") == "hex" else data
 
-    def json(self, kind: type[_T], error: Callable[[str], PageError] = input_error) -> _T:
+    def json[T](self, kind: type[T], error: Callable[[str], PageError] = input_error) -> T:
         """Return the body, which must be of type `kind`. Raises PageError, created by `error`."""
         try:
             value = json.loads(self.request.body)
