@@ -136,7 +136,8 @@ def read_sheet(
         names = visible if sheet is None else [_named(book.sheet_names, str(sheet))]
         if format in ("xlsx", "xlsb"):
             finder.check_extents(file, names)
-        cells = _only_sheet(map(book.get_sheet_by_name, names), wanted, columns, note)
+        sheets = (book.get_sheet_by_name(one, load_merged_cells=False) for one in names)
+        cells = _only_sheet(sheets, wanted, columns, note)
         corrections = Corrections(finder.find(file, cells))
     if columns:
         head = CsvLayout("", tuple(columns), tuple(columns))

@@ -110,7 +110,7 @@ def test_a_field_keeps_its_value_when_it_takes_the_name_of_a_removed_one(db):
 
     class After(Base, table=True):
         cents: int | None = sqlmodel.Field(None, alias="price")
-        size: int = sqlmodel.Field(0, schema_extra={"validation_alias": AliasPath("box", "size")})
+        size: int = sqlmodel.Field(0, validation_alias=AliasPath("box", "size"))
 
     put_unstored(db, Table("aliased_item", Before, key="id"), Before(id=1, price=12.0, cents=1200))
     items = Table("aliased_item", After, key="id")
