@@ -1,35 +1,82 @@
-"""Creates a separate environment for the other Python clients. `python interop/peers.py` prints its interpreter.
+"""Creates environments for the other Python clients. `python interop/peers.py [CLIENT]` prints an interpreter.
 
-The environment is in .cache/peers, with packages from the package index. It is separate because `tikv-python` pins no
+They are in .cache, with packages from the package index. They are separate from ours because `tikv-python` pins no
 versions and registers kvproto's files in protobuf's default pool, and because `tikv-client` has wheels only for Python
-3.11 on Linux.
+3.11 on Linux, which cannot run pytikv. `tikv-python` gets the Python that runs this module. The environment of
+`tikv-client`, the default, has both clients.
 """
 
 from __future__ import annotations
 
+import argparse
 import fcntl
+import os
+import shutil
 import subprocess
 import sys
-import venv
 from pathlib import Path
 
-PEERS = Path(__file__).resolve().parent.parent / ".cache" / "peers"
-PACKAGES = ["tikv-python==0.1.1", "tikv-client==0.0.4", "setuptools<81"]
+CACHE = Path(__file__).resolve().parent.parent / ".cache"
+OLD = "3.11"
+FOLDERS = {"tikv-python": CACHE / f"peers-{sys.implementation.cache_tag}", "tikv-client": CACHE / "peers"}
+_TIKV_PYTHON = ("tikv-python==0.1.1", "setuptools<81")
+_PACKAGES = {"tikv-python": _TIKV_PYTHON, "tikv-client": (*_TIKV_PYTHON, "tikv-client==0.0.4")}
 
 
-def interpreter() -> Path:
-    """Return the interpreter, and create its environment first if necessary. Raises CalledProcessError."""
-    python, stamp, wanted = PEERS / "bin" / "python", PEERS / ".installed", "\n".join(PACKAGES)
-    PEERS.parent.mkdir(exist_ok=True)
-    with (PEERS.parent / "peers.lock").open("w") as lock:
+class Unavailable(Exception):
+    """An environment cannot be made on this machine. The message says why."""
+
+
+def _can_make_environments(python: Path) -> bool:
+    """A shim of pyenv may refuse to run, and Debian's Python has no ensurepip without the package python3-venv."""
+    try:
+        return not subprocess.run([python, "-c", "import ensurepip"], capture_output=True, check=False).returncode
+    except OSError:
+        return False
+
+
+def _old_python() -> Path:
+    """Return the Python for `tikv-client`, from PATH or else from conda-forge. Raises Unavailable."""
+    prefix = CACHE / f"python{OLD}"
+    for folder in (*os.get_exec_path(), prefix / "bin"):
+        if _can_make_environments(python := Path(folder, f"python{OLD}").absolute()):
+            return python
+    micromamba = shutil.which("micromamba")
+    if micromamba is None:
+        raise Unavailable(f"no python{OLD} with ensurepip here, and no micromamba to install it")
+    _run(micromamba, "create", "--yes", "--quiet", "--prefix", prefix, "--channel", "conda-forge", f"python={OLD}")
+    return prefix / "bin" / f"python{OLD}"
+
+
+def _run(*command: str | Path) -> None:
+    if code := subprocess.run(command, check=False, stdout=sys.stderr).returncode:
+        raise Unavailable(f"{' '.join(map(str, command))} ended with code {code}")
+
+
+def is_installed(client: str) -> bool:
+    """Return whether the environment of a client is ready."""
+    python, stamp = FOLDERS[client] / "bin" / "python", FOLDERS[client] / ".installed"
+    return python.exists() and stamp.exists() and stamp.read_text() == "\n".join(_PACKAGES[client])
+
+
+def interpreter(client: str) -> Path:
+    """Return the interpreter for a client, and create its environment first if necessary. Raises Unavailable."""
+    folder, packages = FOLDERS[client], _PACKAGES[client]
+    python = folder / "bin" / "python"
+    CACHE.mkdir(exist_ok=True)
+    with (CACHE / "peers.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if not stamp.exists() or stamp.read_text() != wanted:
-            venv.create(PEERS, with_pip=True, clear=True)
-            install = [str(python), "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"]
-            subprocess.run([*install, *PACKAGES], check=True, stdout=sys.stderr)
-            stamp.write_text(wanted)
+        if not is_installed(client):
+            _run(_old_python() if client == "tikv-client" else sys.executable, "-m", "venv", "--clear", folder)
+            _run(python, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile", *packages)
+            (folder / ".installed").write_text("\n".join(packages))
     return python
 
 
 if __name__ == "__main__":
-    print(interpreter())
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("client", nargs="?", choices=FOLDERS, default="tikv-client")
+    try:
+        print(interpreter(parser.parse_args().client))
+    except Unavailable as reason:
+        sys.exit(str(reason))

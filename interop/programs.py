@@ -92,12 +92,12 @@ def _java() -> list[str]:
     return [java, *_JAVA_FLAGS, "-cp", classes, "dev.pytikv.interop.Main"]
 
 
-def _python(script: str, module: str) -> Callable[[], list[str]]:
+def _python(client: str, script: str, module: str) -> Callable[[], list[str]]:
     def build() -> list[str]:
         try:
-            python = str(peers.interpreter())
-        except subprocess.CalledProcessError as error:
-            raise Skipped(f"the environment of the Python peers cannot be made ({error})") from None
+            python = str(peers.interpreter(client))
+        except peers.Unavailable as reason:
+            raise Skipped(str(reason)) from None
         if subprocess.run([python, "-c", f"import {module}"], capture_output=True, check=False).returncode:
             raise Skipped(f"{module} does not load in {python}")
         return [python, str(HERE / "python" / script)]
@@ -110,8 +110,8 @@ _TXN = functools.partial(Peer, suite="txn")
 _TWO_PHASES = ("prewrite", "committed")
 
 PEERS = [
-    Peer("tikv-python", _python("tikv_python.py", "tikv"), {"v1": [], "v1ttl": ["-ttl"]}),
-    Peer("tikv-client", _python("tikv_client_rust.py", "tikv_client"), {"v1": []}),
+    Peer("tikv-python", _python("tikv-python", "tikv_python.py", "tikv"), {"v1": [], "v1ttl": ["-ttl"]}),
+    Peer("tikv-client", _python("tikv-client", "tikv_client_rust.py", "tikv_client"), {"v1": []}),
     Peer("client-go", _CLIENT_GO, {"v1": [], "v1ttl": ["-ttl"], "v2": ["-api-version", "2", "-ttl"], "cluster": []}),
     Peer("pd/client", _PD_CLIENT, {"v1": []}, "pd"),
     Peer("pd/client, router", _PD_CLIENT, {"v1": ["-router"]}, "pd"),
@@ -120,7 +120,7 @@ PEERS = [
     Peer("client-rust", _rust, {"v1": [], "v1ttl": ["-ttl"], "v2": ["-keyspace", "DEFAULT", "-ttl"], "cluster": []}),
     _TXN(
         "tikv-client, txn",
-        _python("tikv_client_txn.py", "tikv_client"),
+        _python("tikv-client", "tikv_client_txn.py", "tikv_client"),
         {"v1": ["-txn"]},
         meets=_TWO_PHASES,
         leaves=("held",),

@@ -1,6 +1,6 @@
 """The other Python clients with our server, and together with pytikv in one process.
 
-`make peers` installs them in a separate environment, .cache/peers. Without it, these tests are skipped.
+`make peers` installs them in separate environments in .cache. Without those, these tests are skipped.
 `make interop` runs all clients, including those in other languages.
 """
 
@@ -10,21 +10,14 @@ import importlib.util
 import subprocess
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 from types import ModuleType
 
 import pytest
 
 from tests.support.paths import ROOT
 
-PEERS = ROOT / ".cache" / "peers"
-
-pytestmark = [
-    pytest.mark.peers,
-    pytest.mark.skipif(
-        not (PEERS / ".installed").exists(),
-        reason="tikv-python and tikv-client are not installed: `make peers` does it",
-    ),
-]
+pytestmark = pytest.mark.peers
 
 
 @pytest.fixture(scope="module")
@@ -42,6 +35,14 @@ def interop() -> Iterator[ModuleType]:
     patch.undo()
 
 
+def environment(client: str) -> Path:
+    """Return the folder of a client's environment, or skip the test. Needs the fixture `interop`."""
+    peers = importlib.import_module("peers")
+    if not peers.is_installed(client):
+        pytest.skip(f"{client} is not installed: `make peers` does it")
+    return peers.FOLDERS[client]
+
+
 @pytest.mark.long
 @pytest.mark.process
 @pytest.mark.parametrize(
@@ -50,10 +51,8 @@ def interop() -> Iterator[ModuleType]:
 )
 def test_a_peer_reads_and_writes_the_same_keys(interop: ModuleType, name: str, mode: str) -> None:
     (peer,) = (p for p in interop.PEERS if p.name == name)
-    try:
-        command = peer.build()
-    except interop.Skipped as skipped:
-        pytest.skip(str(skipped))
+    environment(name.removesuffix(", txn"))
+    command = peer.build()
     with interop.serve(mode) as address:
         result = interop.run_peer(peer, command, mode, address)
     assert result.failures == []
@@ -72,11 +71,10 @@ print("both work")
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("interop")
 @pytest.mark.parametrize("order", [(OURS, THEIRS), (THEIRS, OURS)], ids=["ours first", "theirs first"])
 def test_both_packages_load_in_one_process(order: tuple[str, str]) -> None:
-    site = next((PEERS / "lib").glob(f"python{sys.version_info[0]}.{sys.version_info[1]}/site-packages"), None)
-    if site is None:
-        pytest.skip("the peers were installed for another Python")
+    (site,) = environment("tikv-python").glob("lib/python*/site-packages")
     code = "\n".join([f"import sys; sys.path.append({str(site)!r})", *order, USE])
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60, check=False)
     assert done.stdout.strip() == "both work", done.stderr
