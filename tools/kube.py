@@ -26,7 +26,7 @@ HOME = ROOT / ".cache" / "kube"
 WHEELS = HOME / f"wheels-{sys.implementation.cache_tag}"
 PROGRAMS = ("kube-apiserver", "etcd", "kubectl")
 PACKAGES = ("kubernetes-server=1.34", "kubernetes-client=1.34", "etcd")
-CONTROLLER_GEN = "sigs.k8s.io/controller-tools/cmd/controller-gen@v0.16.5"
+CONTROLLER_GEN = "sigs.k8s.io/controller-tools/cmd/controller-gen@v0.23.0"
 API_TYPES = "github.com/pingcap/tidb-operator/pkg/apis/pingcap/v1alpha1"
 CRD_OPTIONS = "crd:crdVersions=v1,allowDangerousTypes=true,maxDescLen=0"
 # The flags of interop/programs.py, so that Go can reuse the packages that it compiled there.

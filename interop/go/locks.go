@@ -127,7 +127,7 @@ func deadlock(ctx context.Context, client *txnkv.Client) error {
 	go cross(first, b)
 	go cross(second, a)
 	victims := 0
-	for i := 0; i < 2; i++ {
+	for range 2 {
 		err := <-failures
 		var chain *tikverr.ErrDeadlock
 		switch {
@@ -174,7 +174,7 @@ func fairLocking(ctx context.Context, client *txnkv.Client) error {
 }
 
 func keysOf(kind string) (keys [][]byte) {
-	for i := 0; i < left; i++ {
+	for i := range left {
 		keys = append(keys, key("%s_%d", kind, i), key("~%s_%d", kind, i)) // two regions
 	}
 	return keys

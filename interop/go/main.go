@@ -115,7 +115,7 @@ func same(what string, got, want []byte) error {
 
 func readOurs(ctx context.Context, client *rawkv.Client) error {
 	var keys [][]byte
-	for i := 0; i < shared; i++ {
+	for i := range shared {
 		keys = append(keys, key("pytikv_%04d", i))
 		value, err := client.Get(ctx, keys[i])
 		if err = errors.Join(err, same("get", value, fmt.Appendf(nil, "value %d", i))); err != nil {
@@ -168,7 +168,7 @@ func binary(ctx context.Context, client *rawkv.Client) error {
 
 func batches(ctx context.Context, client *rawkv.Client) error {
 	var keys, values [][]byte
-	for i := 0; i < batch; i++ {
+	for i := range batch {
 		keys, values = append(keys, key("batch_%04d", i)), append(values, fmt.Appendf(nil, "b%d", i))
 	}
 	if err := client.BatchPut(ctx, keys, values); err != nil {
@@ -196,7 +196,7 @@ func batches(ctx context.Context, client *rawkv.Client) error {
 
 func scans(ctx context.Context, client *rawkv.Client) error {
 	const count = 20
-	for i := 0; i < count; i++ {
+	for i := range count {
 		if err := client.Put(ctx, key("scan_%02d", i), fmt.Appendf(nil, "s%d", i)); err != nil {
 			return err
 		}
@@ -224,7 +224,7 @@ func scans(ctx context.Context, client *rawkv.Client) error {
 }
 
 func deleteRange(ctx context.Context, client *rawkv.Client) error {
-	for i := 0; i < 10; i++ {
+	for i := range 10 {
 		if err := client.Put(ctx, key("range_%d", i), []byte("r")); err != nil {
 			return err
 		}
@@ -241,7 +241,7 @@ func deleteRange(ctx context.Context, client *rawkv.Client) error {
 
 func checksum(ctx context.Context, client *rawkv.Client) error {
 	table, want := crc64.MakeTable(crc64.ECMA), rawkv.RawChecksum{}
-	for i := 0; i < 10; i++ {
+	for i := range 10 {
 		k, value := key("sum_%d", i), fmt.Appendf(nil, "c%d", i)
 		if err := client.Put(ctx, k, value); err != nil {
 			return err
@@ -264,7 +264,7 @@ func checksum(ctx context.Context, client *rawkv.Client) error {
 func concurrent(ctx context.Context, client *rawkv.Client) error {
 	failures := make([]error, goroutines)
 	var group sync.WaitGroup
-	for g := 0; g < goroutines; g++ {
+	for g := range goroutines {
 		group.Add(1)
 		go func(g int) {
 			defer group.Done()
@@ -333,7 +333,7 @@ func keyTTL(ctx context.Context, client *rawkv.Client) error {
 }
 
 func writeTheirs(ctx context.Context, client *rawkv.Client) error {
-	for i := 0; i < shared; i++ {
+	for i := range shared {
 		if err := client.Put(ctx, key("theirs_%04d", i), fmt.Appendf(nil, "value %d", i)); err != nil {
 			return err
 		}

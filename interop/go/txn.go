@@ -117,7 +117,7 @@ func text(format string, arguments ...any) []byte { return fmt.Appendf(nil, form
 
 func txnReadOurs(ctx context.Context, client *txnkv.Client) error {
 	var keys, pairs [][]byte
-	for i := 0; i < shared; i++ {
+	for i := range shared {
 		keys = append(keys, key("pytikv_%04d", i))
 		pairs = append(pairs, keys[i], text("value %d", i))
 	}
@@ -251,7 +251,7 @@ func txnBinary(ctx context.Context, client *txnkv.Client) error {
 
 func manyKeys(ctx context.Context, client *txnkv.Client) error {
 	var pairs [][]byte
-	for i := 0; i < batch; i++ {
+	for i := range batch {
 		pairs = append(pairs, key("batch_%04d", i), text("b%d", i))
 	}
 	err := errors.Join(write(ctx, client, nil, pairs...), expect(ctx, client, "many", pairs...))
@@ -275,7 +275,7 @@ func manyKeys(ctx context.Context, client *txnkv.Client) error {
 
 func txnScans(ctx context.Context, client *txnkv.Client) error {
 	var pairs [][]byte
-	for i := 0; i < 20; i++ {
+	for i := range 20 {
 		pairs = append(pairs, key("scan_%02d", i), text("s%d", i))
 	}
 	txn, err := client.Begin()
@@ -314,7 +314,7 @@ func snapshots(ctx context.Context, client *txnkv.Client) error {
 	k := key("snapshot")
 	var err error
 	var stamps []uint64
-	for i := 0; i < 3; i++ {
+	for i := range 3 {
 		err = errors.Join(err, write(ctx, client, nil, k, text("version %d", i)))
 		ts, tsErr := client.GetTimestamp(ctx)
 		err, stamps = errors.Join(err, tsErr), append(stamps, ts)
@@ -332,7 +332,7 @@ func transfers(ctx context.Context, client *txnkv.Client) error {
 	const accounts, routines, each, start = 8, 8, 10, 100
 	account := func(i int) []byte { return key("account_%d", i%accounts) }
 	var pairs [][]byte
-	for i := 0; i < accounts; i++ {
+	for i := range accounts {
 		pairs = append(pairs, account(i), text("%d", start))
 	}
 	if err := write(ctx, client, nil, pairs...); err != nil {
@@ -340,7 +340,7 @@ func transfers(ctx context.Context, client *txnkv.Client) error {
 	}
 	failures := make([]error, routines)
 	var group sync.WaitGroup
-	for g := 0; g < routines; g++ {
+	for g := range routines {
 		group.Add(1)
 		go func(g int) {
 			defer group.Done()
@@ -361,7 +361,7 @@ func transfers(ctx context.Context, client *txnkv.Client) error {
 	if err = errors.Join(err, beginErr); err != nil {
 		return err
 	}
-	for i := 0; i < accounts; i++ {
+	for i := range accounts {
 		value, getErr := txn.Get(ctx, account(i))
 		amount, parseErr := strconv.Atoi(string(value))
 		err, total = errors.Join(err, getErr, parseErr), total+amount
@@ -419,7 +419,7 @@ func transfer(ctx context.Context, client *txnkv.Client, from, to []byte, isPess
 
 func splitRegions(ctx context.Context, client *txnkv.Client) error {
 	var pairs [][]byte
-	for i := 0; i < 10; i++ {
+	for i := range 10 {
 		pairs = append(pairs, key("split_%d", i), text("p%d", i))
 	}
 	if err := write(ctx, client, nil, pairs...); err != nil {
@@ -448,7 +448,7 @@ func splitRegions(ctx context.Context, client *txnkv.Client) error {
 
 func txnWriteTheirs(ctx context.Context, client *txnkv.Client) error {
 	var pairs [][]byte
-	for i := 0; i < shared; i++ {
+	for i := range shared {
 		pairs = append(pairs, key("theirs_%04d", i), text("value %d", i))
 	}
 	return write(ctx, client, []setting{asyncCommit}, pairs...)
@@ -459,7 +459,7 @@ func txnWriteTheirs(ctx context.Context, client *txnkv.Client) error {
 func collect(ctx context.Context, client *txnkv.Client) error {
 	k := key("gc")
 	var err error
-	for i := 0; i < 3; i++ {
+	for i := range 3 {
 		err = errors.Join(err, write(ctx, client, nil, k, text("version %d", i)))
 	}
 	ts, tsErr := client.GetTimestamp(ctx)

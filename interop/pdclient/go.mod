@@ -1,16 +1,15 @@
 module pytikv.dev/interop/pdclient
 
-go 1.25.10
+go 1.27
 
 require (
 	github.com/pingcap/kvproto v0.0.0-20260608025309-50b863799195
 	github.com/pingcap/log v1.1.1-0.20221110025148-ca232912c9f3
 	github.com/tikv/pd/client v0.0.0-20260609141937-b01426f6b08b
-	go.uber.org/zap v1.24.0
+	go.uber.org/zap v1.28.0
 )
 
 require (
-	github.com/benbjohnson/clock v1.3.0 // indirect
 	github.com/beorn7/perks v1.0.1 // indirect
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/cloudfoundry/gosigar v1.3.6 // indirect

@@ -85,7 +85,7 @@ func members(ctx context.Context, client pd.Client) error {
 
 func tso(ctx context.Context, client pd.Client) error {
 	last := int64(0)
-	for i := 0; i < timestamps; i++ {
+	for range timestamps {
 		physical, logical, err := client.GetTS(ctx)
 		if err != nil {
 			return err

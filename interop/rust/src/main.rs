@@ -81,11 +81,7 @@ fn report(name: &str, outcome: &Outcome) -> bool {
 }
 
 fn ensure(holds: bool, what: impl FnOnce() -> String) -> Outcome {
-    if holds {
-        Ok(())
-    } else {
-        Err(what().into())
-    }
+    if holds { Ok(()) } else { Err(what().into()) }
 }
 
 impl Run {

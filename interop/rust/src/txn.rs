@@ -12,7 +12,7 @@ use tikv_client::{
     TransactionClient, TransactionOptions,
 };
 
-use crate::{ensure, report, Arguments, Outcome, SHARED};
+use crate::{Arguments, Outcome, SHARED, ensure, report};
 
 const MANY: usize = 300;
 /// Keys of an unfinished transaction in each of two regions.

@@ -1,6 +1,6 @@
 module pytikv/crds
 
-go 1.25.12
+go 1.27
 
 require github.com/pingcap/tidb-operator/pkg/apis v1.6.6
 

@@ -49,15 +49,16 @@ public final class Main {
     boolean txn = false;
     for (int i = 0; i < arguments.length; i++) {
       switch (arguments[i]) {
-        case "-pd": pd = arguments[++i]; break;
-        case "-prefix": prefix = arguments[++i]; break;
-        case "-timeout": timeoutS = Long.parseLong(arguments[++i]); break;
-        case "-api-version": v2 = arguments[++i].equals("2"); break;
-        case "-ttl": ttl = true; break;
-        case "-txn": txn = true; break;
-        default:
+        case "-pd" -> pd = arguments[++i];
+        case "-prefix" -> prefix = arguments[++i];
+        case "-timeout" -> timeoutS = Long.parseLong(arguments[++i]);
+        case "-api-version" -> v2 = arguments[++i].equals("2");
+        case "-ttl" -> ttl = true;
+        case "-txn" -> txn = true;
+        default -> {
           System.err.println("unknown flag " + arguments[i]);
           System.exit(2);
+        }
       }
     }
     stopAfter(timeoutS);
@@ -116,7 +117,7 @@ public final class Main {
     Thread guard = new Thread(() -> {
       try {
         Thread.sleep(seconds * 1000);
-      } catch (InterruptedException ignored) {
+      } catch (InterruptedException _) {
         return;
       }
       report("within the time given", new Exception("time out in " + Arrays.toString(main.getStackTrace())));
@@ -256,7 +257,7 @@ public final class Main {
     }
     List<KvPair> got = client.scan(key("scan_05"), key("scan_10"), 100);
     same("scan", got.size(), 5);
-    same("first", got.get(0).getKey(), key("scan_05"));
+    same("first", got.getFirst().getKey(), key("scan_05"));
     same("last value", got.get(4).getValue(), text("s9"));
     same("limited scan", client.scan(key("scan_"), 3).size(), 3);
     same("prefix scan", client.scanPrefix(key("scan_1")).size(), 10);

@@ -6,7 +6,6 @@ import java.util.Iterator;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.stream.Collectors;
 import org.tikv.common.BytePairWrapper;
 import org.tikv.common.ByteWrapper;
 import org.tikv.common.TiSession;
@@ -78,7 +77,7 @@ final class Transactions {
       return client.scan(start, end, ts);
     } catch (RuntimeException failure) {
       Throwable cause = Main.rootCause(failure);
-      if (cause instanceof RegionException && ((RegionException) cause).getRegionErr().hasStoreNotMatch()) {
+      if (cause instanceof RegionException refusal && refusal.getRegionErr().hasStoreNotMatch()) {
         return client.scan(start, end, ts);
       }
       throw failure;
@@ -91,11 +90,11 @@ final class Transactions {
   /** Writes pairs in one transaction; an empty value deletes. The first key is the primary. */
   private void write(Map<ByteString, ByteString> pairs, Until until, long startTs, int backOffMs) throws Exception {
     List<Map.Entry<ByteString, ByteString>> all = new ArrayList<>(pairs.entrySet());
-    byte[] primary = all.get(0).getKey().toByteArray();
+    byte[] primary = all.getFirst().getKey().toByteArray();
     List<Map.Entry<ByteString, ByteString>> others = all.subList(1, all.size());
     TwoPhaseCommitter committer = new TwoPhaseCommitter(session, startTs, TTL_MS);
     committer.prewritePrimaryKey(
-        ConcreteBackOffer.newCustomBackOff(backOffMs), primary, all.get(0).getValue().toByteArray());
+        ConcreteBackOffer.newCustomBackOff(backOffMs), primary, all.getFirst().getValue().toByteArray());
     if (!others.isEmpty()) {
       Iterator<BytePairWrapper> secondaries = others.stream()
           .map(pair -> new BytePairWrapper(pair.getKey().toByteArray(), pair.getValue().toByteArray()))
@@ -203,7 +202,7 @@ final class Transactions {
     write(pairs);
     List<ByteString> got = scan(key("scan_05"), key("scan_10"), now()).stream()
         .map(KvPair::getKey)
-        .collect(Collectors.toList());
+        .toList();
     Main.same("scan", got, new ArrayList<>(pairs.keySet()).subList(5, 10));
   }
 
