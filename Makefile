@@ -94,7 +94,7 @@ tools: ## Install Prometheus, valgrind, Chromium, protoc and uWSGI from Debian, 
 	else echo "not installed:$$missing; tests and benchmarks that need them are skipped"; fi
 
 peers: $(HAS)-interop ## Install the other Python clients and compile client-go, which some long tests need
-	$(BIN)/python interop/run.py --only tikv-python client-go --modes
+	$(BIN)/python interop/run.py --only tikv-python tikv-client client-go --modes
 
 kube: $(HAS)-base ## Install a Kubernetes API server and TiDB Operator's CRDs, which tests/k8s needs
 	$(BIN)/python tools/kube.py

@@ -29,17 +29,17 @@ FULL = Effort(rounds=9, round_seconds=0.7, largest_store=10**6, largest_region_c
 
 @dataclasses.dataclass(frozen=True)
 class Contender:
-    """A worker to start. Those `of_peers` run in the peers' environment and get PD's address instead of a URL."""
+    """A worker to start. With `peer`, it runs in that client's environment and gets PD's address, not a URL."""
 
     name: str
     script: str
     arguments: tuple[str, ...] = ()
-    of_peers: bool = False
+    peer: str = ""
 
     def start(self, url: str, arrangement: str) -> Worker:
         """Start the worker for a server. Raises Unavailable."""
-        python = harness.peers_python() if self.of_peers else sys.executable
-        wants_address = self.of_peers or self.script in ("floor.py", "client_go.go")
+        python = harness.peers_python(self.peer) if self.peer else sys.executable
+        wants_address = self.peer or self.script in ("floor.py", "client_go.go")
         target = url.removeprefix("tikv://") if wants_address else url
         return Worker(self.name, self.script, target, *self.arguments, python=python, arrangement=arrangement)
 

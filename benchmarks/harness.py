@@ -137,10 +137,10 @@ def scratch() -> Iterator[Path]:
         shutil.rmtree(directory, ignore_errors=True)
 
 
-def peers_python() -> str:
-    """Return the interpreter of the peers' environment, which is created on first use. Raises Unavailable."""
+def peers_python(client: str) -> str:
+    """Return the interpreter of another client's environment, which is created on first use. Raises Unavailable."""
     made = subprocess.run(
-        [sys.executable, str(ROOT / "interop" / "peers.py")], capture_output=True, text=True, check=False
+        [sys.executable, str(ROOT / "interop" / "peers.py"), client], capture_output=True, text=True, check=False
     )
     if made.returncode:
         raise Unavailable(f"the peers cannot be installed: {made.stderr.strip()[-300:]}")

@@ -27,9 +27,9 @@ _WORKERS = [
     Contender("ours async", "ours_async.py"),
     Contender("ours uvloop", "ours_async.py", ("uvloop",)),
     Contender("floor", "floor.py"),
-    Contender("grpcio stub", "grpcio_stub.py", of_peers=True),
-    Contender("tikv-python", "tikv_python.py", of_peers=True),
-    Contender("tikv-client", "tikv_client_rust.py", of_peers=True),
+    Contender("grpcio stub", "grpcio_stub.py", peer="tikv-python"),
+    Contender("tikv-python", "tikv_python.py", peer="tikv-python"),
+    Contender("tikv-client", "tikv_client_rust.py", peer="tikv-client"),
 ]
 
 

@@ -25,7 +25,7 @@ _LEFTOVER_SECONDS = 2.0
 
 _OURS, _FLOOR = Contender("ours", "ours_txn.py"), Contender("floor", "floor.py")
 _ASYNC = Contender("ours async", "ours_txn_async.py")
-_PEER = Contender("tikv-client", "tikv_client_txn.py", of_peers=True)
+_PEER = Contender("tikv-client", "tikv_client_txn.py", peer="tikv-client")
 
 TRANSACTIONS = {
     "2pc": ("2PC over two regions", 4),

@@ -1,9 +1,8 @@
-"""Creates environments for the other Python clients. `python interop/peers.py [CLIENT]` prints an interpreter.
+"""Creates environments for the other Python clients. `python interop/peers.py CLIENT` prints an interpreter.
 
 They are in .cache, with packages from the package index. They are separate from ours because `tikv-python` pins no
 versions and registers kvproto's files in protobuf's default pool, and because `tikv-client` has wheels only for Python
-3.11 on Linux, which cannot run pytikv. `tikv-python` gets the Python that runs this module. The environment of
-`tikv-client`, the default, has both clients.
+3.11 on Linux, which cannot run pytikv. `tikv-python` gets the Python that runs this module.
 """
 
 from __future__ import annotations
@@ -19,8 +18,7 @@ from pathlib import Path
 CACHE = Path(__file__).resolve().parent.parent / ".cache"
 OLD = "3.11"
 FOLDERS = {"tikv-python": CACHE / f"peers-{sys.implementation.cache_tag}", "tikv-client": CACHE / "peers"}
-_TIKV_PYTHON = ("tikv-python==0.1.1", "setuptools<81")
-_PACKAGES = {"tikv-python": _TIKV_PYTHON, "tikv-client": (*_TIKV_PYTHON, "tikv-client==0.0.4")}
+_PACKAGES = {"tikv-python": ("tikv-python==0.1.1", "setuptools<81"), "tikv-client": ("tikv-client==0.0.4",)}
 
 
 class Unavailable(Exception):
@@ -75,7 +73,7 @@ def interpreter(client: str) -> Path:
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("client", nargs="?", choices=FOLDERS, default="tikv-client")
+    parser.add_argument("client", choices=FOLDERS)
     try:
         print(interpreter(parser.parse_args().client))
     except Unavailable as reason:
