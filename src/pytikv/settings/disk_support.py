@@ -29,6 +29,6 @@ def require_disk_support(what: str = "a store on disk", extra: str = "server") -
         raise ConfigError(f'{what} needs rocksdict: run pip install "pytikv[{extra}]"')
     newest = ".".join(map(str, _NEWEST_PYTHON))
     raise ConfigError(
-        f"{what} needs rocksdict, which has no release for this version of Python: use Python {newest} or older, "
+        f"{what} needs rocksdict, which has no release for this version of Python: use Python {newest}, "
         "a store in memory (embedded://:memory:), or TiKV"
     )

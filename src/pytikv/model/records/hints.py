@@ -58,10 +58,8 @@ def arms(hint: Any, wrappers: tuple[Any, ...] = _WRAPPERS) -> list[Any]:
         return arms(typing.get_args(hint)[0], wrappers)
     if origin in (typing.Union, types.UnionType):
         return [arm for part in typing.get_args(hint) for arm in arms(part, wrappers)]
-    if not isinstance(hint, type):
-        alias = getattr(hint, "__supertype__", None) or getattr(hint, "__value__", None)  # NewType; a `type` statement
-        if alias is not None:
-            return arms(alias, wrappers)
+    if not isinstance(hint, typing.TypeVar) and (meant := aliased(hint)) is not None:
+        return arms(meant, wrappers)
     if hint is None:
         return [type(None)]
     return [unfrozen(hint)]
@@ -74,9 +72,13 @@ def aliased(hint: Any) -> Any:
     if isinstance(hint, typing.TypeVar):
         return typing.Union[hint.__constraints__] if hint.__constraints__ else hint.__bound__  # noqa: UP007 (from a tuple)
     meant: Any = getattr(hint, "__supertype__", None) or getattr(hint, "__value__", None)
-    if not typing.get_args(hint) or not getattr(meant, "__parameters__", ()):
+    if meant is None or not typing.get_args(hint):
         return meant
     given = dict(zip(hint.__type_params__, typing.get_args(hint), strict=False))
+    if isinstance(meant, typing.TypeVar):
+        return given.get(meant, meant)
+    if not getattr(meant, "__parameters__", ()):
+        return meant
     return meant[tuple(given.get(one, one) for one in meant.__parameters__)]
 
 
@@ -85,15 +87,19 @@ def arms_but_none(hint: Any) -> list[Any]:
     return [arm for arm in arms(hint) if arm is not type(None)]
 
 
-def notes_of(hint: Any) -> Iterator[Any]:
-    """Yield the metadata of each `Annotated` in a type and its arguments, the outer ones first."""
+def notes_of(hint: Any, _enclosing: tuple[Any, ...] = ()) -> Iterator[Any]:
+    """Yield the metadata of each `Annotated` in a type, its aliases and its arguments, the outer ones first."""
     origin = typing.get_origin(hint)
     if origin is typing.Annotated:
         yield from hint.__metadata__
-        yield from notes_of(hint.__origin__)
+        yield from notes_of(hint.__origin__, _enclosing)
     elif origin is not typing.Literal:
+        alias = origin or hint
+        # An alias can contain itself, also with other arguments. So its value and its arguments are read separately.
+        if not isinstance(alias, typing.TypeVar) and (meant := aliased(alias)) is not None and alias not in _enclosing:
+            yield from notes_of(meant, (*_enclosing, alias))
         for part in typing.get_args(hint):
-            yield from notes_of(part)
+            yield from notes_of(part, _enclosing)
 
 
 def choices_of(arm: Any) -> Sequence[Any]:
@@ -158,7 +164,7 @@ def member_hints(arm: Any) -> dict[str, Any]:
     try:
         # A declaration asks dozens of times. A generic class with arguments has no place for a cache.
         hints = _hints_of_class(cls) if arm is cls and is_record(cls) else resolved_hints(arm)
-    except NameError, TypeError:
+    except AttributeError, NameError, TypeError:
         # pydantic also finds names that are local to a function.
         hints = {}
     return {name: hints.get(name, Any) for name in names}

@@ -389,5 +389,10 @@ def _check_class(cls: Any, table: str) -> None:
         raise SchemaError(f"{_caller(table)}: {cls.__name__} is array_like, but tables store fields by name")
     try:
         resolved_hints(cls)
-    except (NameError, TypeError) as error:
+    except NameError as error:
         raise SchemaError(f"class {cls.__name__}: cannot read its type hints: {error}") from error
+    except (AttributeError, TypeError) as error:
+        raise SchemaError(
+            f"class {cls.__name__}: cannot read its type hints: {error}. Check whether a field or a method hides a "
+            "type or a module of the same name"
+        ) from error

@@ -17,7 +17,6 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import inspect
 import types
 import typing
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
@@ -26,6 +25,7 @@ from typing import Any, Final, NamedTuple, cast
 import msgspec
 
 from pytikv._support.interrupts import pass_interrupt
+from pytikv._support.signatures import signature_of
 from pytikv.introspection.libraries import (
     has_pydantic_init,
     is_pydantic_complete,
@@ -313,7 +313,7 @@ cached_form: Final = per_class(ModelForm)
 def _validator_of(cls: Any) -> Callable[..., Any]:
     """Return a `model_validate` for `cls` that accepts field names, even where pydantic insists on aliases."""
     validate: Callable[..., Any] = cls.model_validate
-    parameters = inspect.signature(validate).parameters
+    parameters = signature_of(validate).parameters
     if "by_name" in parameters or any(one.kind is one.VAR_KEYWORD for one in parameters.values()):
         of_stored, of_input = alias_mover(cls, is_stored=True), alias_mover(cls, is_stored=False)
     else:
@@ -556,7 +556,7 @@ def _lookup_of(node: Schema, *, is_entry: bool) -> _Lookup:
     takes_names = config.get("validate_by_name") or config.get("populate_by_name")
     parameters: Mapping[str, object] = {}
     if _has_own_init(cls) and not is_entry:
-        parameters = inspect.signature(cls.__init__).parameters
+        parameters = signature_of(cls.__init__).parameters
     paths, moves = {}, {}
     for name, aliases in _aliases_of(node):
         if not aliases or config.get("validate_by_alias") is False:

@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from pytikv.model.records.fields import classes_of, view_of
-from pytikv.model.records.hints import arms, arms_but_none, class_of, is_a, reachable
+from pytikv.model.records.hints import aliased, arms, arms_but_none, class_of, is_a, reachable
 from pytikv.model.records.values import is_text_of_pydantic
 from pytikv.model.schema.definition.source import is_plain_name
 
@@ -67,7 +67,7 @@ class Annotations:
             yield self._names.of_class(hint)
         elif hasattr(hint, "__value__") and not isinstance(hint, type):
             # A `type` statement made it.
-            yield from self._alternatives(hint.__value__)
+            yield from self._alternatives(aliased(hint))
         else:
             yield from map(self._alternative, arms(hint))
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-from annotationlib import Format
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
-from inspect import CO_VARKEYWORDS, Parameter, Signature, signature
+from inspect import CO_VARKEYWORDS, Parameter, signature
 from types import FunctionType, MethodType
 from typing import Final, cast
 
+from pytikv._support.signatures import signature_of
 from pytikv.client.txn.options import TxnOptions
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.settings.strictness import Hazard, report, warn_caller
@@ -70,7 +70,7 @@ def check_keywords(
             f"run takes {name}= as its own option, so {title} does not get this value. Pass the "
             f"function's value by position, or with functools.partial(function, {name}=...)"
         )
-        if name not in _signature(fn).parameters:
+        if name not in signature_of(fn).parameters:
             # The function only takes any keyword, which does not show that it wants this one.
             warn_caller(text)
             continue
@@ -81,7 +81,7 @@ def check_keywords(
 def _refuse_parameters(fn: Callable[..., object], unknown: Sequence[str]) -> None:
     """Raise WrongType if an unknown option is a parameter of the function."""
     try:
-        parameters = _signature(fn).parameters
+        parameters = signature_of(fn).parameters
     except TypeError, ValueError:
         # The function is built in and has no signature.
         return
@@ -99,7 +99,7 @@ def _left_at_default(fn: Callable[..., object], args: Sequence[object], given: M
     if not names or _lacks_parameters(fn, names):
         return []
     try:
-        declared = _signature(fn)
+        declared = signature_of(fn)
         passed = set(declared.bind(None, *args).arguments)
     except TypeError, ValueError:
         # The call will fail by itself, or the function is built in and has no signature.
@@ -136,11 +136,6 @@ def _lacks_parameters(fn: object, names: Sequence[str]) -> bool:
     if not isinstance(plain, FunctionType) or vars(plain) or plain.__code__.co_flags & CO_VARKEYWORDS:
         return False
     return set(names).isdisjoint(plain.__code__.co_varnames)
-
-
-def _signature(fn: Callable[..., object]) -> Signature:
-    # The annotations may have names that only type checkers import.
-    return signature(fn, annotation_format=Format.FORWARDREF)
 
 
 def _refuse_fields_as_options(fn: object, options: Iterable[str], named: Mapping[str, object]) -> None:

@@ -24,7 +24,7 @@ from pytikv.model.formats.arrow.shapes import INSTANT, scalar_shape, stored_choi
 from pytikv.model.formats.conversion.typed_cells import allows_none
 from pytikv.model.records.classes import Records
 from pytikv.model.records.framing import CODECS
-from pytikv.model.records.hints import arms_but_none, member_hints
+from pytikv.model.records.hints import arms_but_none, member_hints, notes_of
 from pytikv.model.records.scalars import SCALARS
 from pytikv.model.rows.by_key import Rows
 
@@ -162,9 +162,7 @@ def _member(rows: Rows[Any], column: Column) -> _Member | None:
 
 
 def _is_annotated(hint: Any) -> bool:
-    alias = getattr(hint, "__supertype__", None) or (not isinstance(hint, type) and getattr(hint, "__value__", None))
-    parts = [alias] if alias else typing.get_args(hint)
-    return typing.get_origin(hint) is typing.Annotated or any(map(_is_annotated, parts))
+    return any(True for _ in notes_of(hint))
 
 
 def _reading(arm: Any, kind: Any) -> tuple[Any, Callable[[Any], Any]] | None:

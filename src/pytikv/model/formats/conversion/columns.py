@@ -7,12 +7,12 @@ converted one by one instead, so that the error can name its row.
 from __future__ import annotations
 
 import contextlib
-import inspect
 import json
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import cached_property
 from typing import Any, Final, NamedTuple, Protocol
 
+from pytikv._support.signatures import signature_of
 from pytikv.errors import InvalidArgument
 from pytikv.files.csv_rows import FILE_NULLS, BadRow, Note, ShortRow, is_blank
 from pytikv.model.errors import shown
@@ -309,7 +309,7 @@ class RowReader[R]:
         if not all(name in fields and fields[name].is_argument for name in names):
             return None
         parameters = [
-            name for name, one in inspect.signature(cls).parameters.items() if one.kind is one.POSITIONAL_OR_KEYWORD
+            name for name, one in signature_of(cls).parameters.items() if one.kind is one.POSITIONAL_OR_KEYWORD
         ][: len(names)]
         if set(parameters) != set(names):
             return lambda columns: [cls(**dict(zip(names, row, strict=True))) for row in zip(*columns, strict=True)]

@@ -7,7 +7,7 @@ query refuses such a constant.
 from __future__ import annotations
 
 import functools
-import inspect
+from annotationlib import Format, get_annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
@@ -243,7 +243,9 @@ def _shares_field(cls: type, subject: Subject) -> bool:
     if subject.cls in cls.__mro__:
         return True
     common = set(cls.__mro__).intersection(subject.cls.__mro__)
-    return any(subject.field in vars(base) or subject.field in inspect.get_annotations(base) for base in common)
+    # The annotations may have names that only type checkers import.
+    names = (vars(base) | get_annotations(base, format=Format.FORWARDREF) for base in common)
+    return any(subject.field in of_base for of_base in names)
 
 
 def checked_function(where: object) -> Callable[[object], object] | None:
