@@ -24,6 +24,8 @@ type Same[T] = T
 type Noted[T] = Annotated[T, "outer"]
 type Second[A, B] = B | list[A]
 type Tree[T] = Annotated[T, "leaf"] | list[Tree[T]]
+type Row[T, *Ts] = tuple[T, *Ts]
+type Pair[A = int, B = list[A]] = A | B
 type Local = Annotated[datetime.datetime, msgspec.Meta(tz=False)]
 
 MEANINGS = {
@@ -47,6 +49,14 @@ def test_arguments_go_by_name_and_an_alias_may_contain_itself():
     assert arms(Tree[int]) == [int, list[Tree[int]]]
     assert list(notes_of(Tree[int])) == ["leaf"]
     assert list(notes_of(NewType("Stamp", Local))) == [msgspec.Meta(tz=False)]
+
+
+def test_parameters_may_be_variadic_or_have_defaults():
+    assert arms(Row[int]) == [tuple[int]]
+    assert arms(Row[int, str, bytes]) == [tuple[int, str, bytes]]
+    assert arms(Pair) == [int, list[int]]
+    assert arms(Pair[str]) == [str, list[str]]
+    assert arms(Pair[str, bytes]) == [str, bytes]
 
 
 def test_a_load_reads_cells_by_the_types_behind_aliases(db, tmp_path):

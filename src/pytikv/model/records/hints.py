@@ -72,14 +72,33 @@ def aliased(hint: Any) -> Any:
     if isinstance(hint, typing.TypeVar):
         return typing.Union[hint.__constraints__] if hint.__constraints__ else hint.__bound__  # noqa: UP007 (from a tuple)
     meant: Any = getattr(hint, "__supertype__", None) or getattr(hint, "__value__", None)
-    if meant is None or not typing.get_args(hint):
-        return meant
-    given = dict(zip(hint.__type_params__, typing.get_args(hint), strict=False))
-    if isinstance(meant, typing.TypeVar):
-        return given.get(meant, meant)
-    if not getattr(meant, "__parameters__", ()):
-        return meant
-    return meant[tuple(given.get(one, one) for one in meant.__parameters__)]
+    if meant is None:
+        return None
+    return _substituted(meant, _arguments_of(hint))
+
+
+def _arguments_of(alias: Any) -> dict[Any, tuple[Any, ...]]:
+    """Return what the type parameters of an alias stand for. `*Ts` takes any number of types, and the others one."""
+    parameters, left = getattr(alias, "__type_params__", ()), typing.get_args(alias)
+    given: dict[Any, tuple[Any, ...]] = {}
+    for position, parameter in enumerate(parameters, start=1):
+        if isinstance(parameter, typing.TypeVarTuple) and typing.get_args(alias):
+            count = len(left) - len(parameters[position:])
+            given[parameter], left = left[:count], left[count:]
+        elif left:
+            given[parameter], left = left[:1], left[1:]
+        elif isinstance(parameter, typing.TypeVar) and parameter.has_default():
+            given[parameter] = (_substituted(parameter.__default__, given),)
+    return given
+
+
+def _substituted(hint: Any, given: dict[Any, tuple[Any, ...]]) -> Any:
+    if isinstance(hint, typing.TypeVar):
+        return given.get(hint, (hint,))[0]
+    # A generic class or alias without arguments has parameters too, but they are its own.
+    if not given or not typing.get_args(hint) or not getattr(hint, "__parameters__", ()):
+        return hint
+    return hint[tuple(one for parameter in hint.__parameters__ for one in given.get(parameter, (parameter,)))]
 
 
 def arms_but_none(hint: Any) -> list[Any]:
@@ -95,9 +114,10 @@ def notes_of(hint: Any, _enclosing: tuple[Any, ...] = ()) -> Iterator[Any]:
         yield from notes_of(hint.__origin__, _enclosing)
     elif origin is not typing.Literal:
         alias = origin or hint
-        # An alias can contain itself, also with other arguments. So its value and its arguments are read separately.
-        if not isinstance(alias, typing.TypeVar) and (meant := aliased(alias)) is not None and alias not in _enclosing:
+        # An alias can contain itself, also with other arguments. Then only those arguments can have further notes.
+        if not isinstance(hint, typing.TypeVar) and (meant := aliased(hint)) is not None and alias not in _enclosing:
             yield from notes_of(meant, (*_enclosing, alias))
+            return
         for part in typing.get_args(hint):
             yield from notes_of(part, _enclosing)
 
