@@ -66,7 +66,7 @@ endef
 # Two installers must not write to one environment at once.
 .NOTPARALLEL:
 .DEFAULT_GOAL := help
-.PHONY: help tools peers kube demo test test-long test-tikv last-release newest pure-protobuf windows coverage lint type sim mutate bench interop docs check generate proto lock clean
+.PHONY: help tools uwsgi peers kube demo test test-long test-tikv last-release newest pure-protobuf windows coverage lint type sim mutate bench interop docs check generate proto lock clean
 
 help: ## List the targets
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -84,14 +84,20 @@ $(HAS)-%: locks/%.txt $(HAS)-base
 	@$(install_locked)
 	@touch $@
 
-tools: ## Install Prometheus, valgrind, Chromium, protoc and uWSGI from Debian, which some tests and benchmarks need; without root, only name them
+tools: ## Install Prometheus, valgrind, Chromium and protoc from Debian, which some tests and benchmarks need; without root, only name them
 	@missing=; for tool in prometheus valgrind chromium; do command -v $$tool >/dev/null 2>&1 || missing="$$missing $$tool"; done; \
 	command -v protoc >/dev/null 2>&1 || missing="$$missing protobuf-compiler"; \
-	command -v uwsgi_python3 >/dev/null 2>&1 || missing="$$missing uwsgi-plugin-python3"; \
 	if [ -z "$$missing" ]; then :; \
 	elif [ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null 2>&1; then \
 	  apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $$missing >/dev/null; \
 	else echo "not installed:$$missing; tests and benchmarks that need them are skipped"; fi
+
+# uWSGI embeds Python, and the builds of Debian and conda-forge embed older ones.
+uwsgi: ## Compile uWSGI, which the tests of its forks need; without a C compiler, only name it
+	@if [ -x .cache/uwsgi/bin/uwsgi ]; then :; \
+	elif command -v cc >/dev/null 2>&1; then \
+	  $(PYTHON) -m venv .cache/uwsgi && .cache/uwsgi/bin/pip install --quiet --disable-pip-version-check uwsgi==2.0.31; \
+	else echo "not installed: cc; the tests of uWSGI are skipped"; fi
 
 peers: $(HAS)-interop ## Install the other Python clients and compile client-go, which some long tests need
 	$(BIN)/python interop/run.py --only tikv-python tikv-client client-go --modes

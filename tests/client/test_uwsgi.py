@@ -15,15 +15,16 @@ from pathlib import Path
 import pytest
 
 import pytikv
+from tests.support.paths import ROOT
 from tests.support.waiting import until
 
-UWSGI = os.environ.get("PYTIKV_TEST_UWSGI") or shutil.which("uwsgi_python3")
+UWSGI = os.environ.get("PYTIKV_TEST_UWSGI") or shutil.which("uwsgi", path=ROOT / ".cache" / "uwsgi" / "bin")
 
 pytestmark = [
     pytest.mark.long,
     pytest.mark.process,
     pytest.mark.breaks_connections,
-    pytest.mark.skipif(UWSGI is None, reason="uWSGI is not installed: run `make tools`"),
+    pytest.mark.skipif(UWSGI is None, reason="uWSGI is not installed: run `make uwsgi`"),
 ]
 
 APP = """

@@ -146,3 +146,12 @@ else:
 
     def use_portable_streams() -> None:
         pass
+
+
+def is_absent(path: Path) -> bool:
+    """Return whether `path` certainly does not exist. `Path.exists` is also False if the user may not look."""
+    try:
+        path.stat()
+    except OSError as error:
+        return isinstance(error, (FileNotFoundError, NotADirectoryError))
+    return False

@@ -139,7 +139,8 @@ def _loads(pickled: bytes, sources: Sequence[ModuleSource] = ()) -> Any:
     except Exception as error:
         raise InvalidArgument(
             f"a worker cannot load the job ({type(error).__name__}: {error}): it needs the same modules as the "
-            f"caller, and the same version of pytikv. The worker has pytikv {__version__}"
+            f"caller, and the same version of pytikv. The worker has pytikv {__version__}. If the job uses a class or "
+            "a function of a notebook, move that into a module"
         ) from error
 
 

@@ -19,6 +19,7 @@ from urllib.parse import quote, urlsplit
 
 import msgspec
 
+from pytikv._support.files import is_absent
 from pytikv.codec.address import is_loopback_host
 from pytikv.errors import ConfigError
 from pytikv.k8s.yaml_documents import load_first_document
@@ -73,8 +74,8 @@ def find_access(context: str | None = None, kubeconfig: str | os.PathLike[str] |
     else:
         paths = [Path(path) for path in (listed or _DEFAULT).split(os.pathsep) if path]
     paths = [path.expanduser() for path in paths]
-    # A pipe, as from `<(command)` in a shell, counts as a file.
-    found = [path for path in paths if path.is_fifo() or path.is_file()]
+    # A pipe, as from `<(command)` in a shell, counts as a file. So does an unreadable one, whose cluster may be meant.
+    found = [path for path in paths if not (is_absent(path) or path.is_dir() or path.is_char_device())]
     if not found:
         names = ", ".join(map(str, paths))
         if host and (SERVICE_ACCOUNT / "token").exists():

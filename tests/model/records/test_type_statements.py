@@ -120,6 +120,10 @@ def test_a_member_that_hides_a_type_is_named_as_a_cause():
 
         def dict(self): ...
 
-    for cls in (Token, Event):
+    class Sized(msgspec.Struct):
+        id: int
+        bytes: bytes
+
+    for cls in (Token, Event, Sized):
         with pytest.raises(SchemaError, match="hides a type"):
             Table("hidden", cls, key="id")

@@ -10,6 +10,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any, Final, cast
 
+from pytikv._support.files import is_absent
 from pytikv.backup.errors import BackupError
 from pytikv.backup.format.manifests import Origin
 from pytikv.backup.markers import RESERVED
@@ -300,7 +301,7 @@ def is_missing(url: str) -> bool:
     """Return whether a URL names an embedded store on disk that does not exist."""
     path = parse_target(url).path
     # Every RocksDB directory has this file.
-    return path is not None and not Path(path, "CURRENT").exists()
+    return path is not None and is_absent(Path(path, "CURRENT"))
 
 
 @contextlib.contextmanager

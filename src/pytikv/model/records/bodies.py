@@ -14,7 +14,7 @@ from pytikv.introspection.libraries import is_root_model
 from pytikv.model.errors import SchemaError, explained
 from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import Field
-from pytikv.model.records.hints import is_pydantic_dataclass, member_hints
+from pytikv.model.records.hints import HIDDEN_TYPE, is_pydantic_dataclass, member_hints
 from pytikv.model.records.nested_defaults import storing_defaults
 from pytikv.model.records.renames import resolved, stored_renames, with_old_names
 
@@ -124,8 +124,9 @@ class _MapBody[R](Body[R]):
         try:
             self._typed, self._field_decoders = self._decoders() if model is None else self._model_decoders(model)
         except (TypeError, NotImplementedError) as error:  # the latter for a choice beyond int64
+            advice = f". {HIDDEN_TYPE}" if "<member " in str(error) else ""
             raise SchemaError(
-                f"table {records.table!r}: the codec {codec} cannot store {records.cls.__name__}: {error}"
+                f"table {records.table!r}: the codec {codec} cannot store {records.cls.__name__}: {error}{advice}"
             ) from error
         self.typed = self._typed
         arguments = [field for field in records.fields.values() if field.is_argument]

@@ -16,6 +16,7 @@ from pytikv.introspection.libraries import is_pydantic_dataclass as is_pydantic_
 from pytikv.introspection.libraries import pydantic_fields
 from pytikv.introspection.libraries import resolved_hints as resolved_hints
 
+HIDDEN_TYPE: Final = "Check whether a field or a method hides a type or a module of the same name"
 _WRAPPERS: Final = (typing.Annotated, typing.Final, typing.Required, typing.NotRequired)
 _DATA_MODULES: Final = frozenset(
     ("builtins", "collections", "datetime", "decimal", "ipaddress", "pathlib", "pydantic", "uuid", "zoneinfo")

@@ -20,7 +20,7 @@ from pytikv.model.records.classes import Records, require_msgspec
 from pytikv.model.records.dropped_keys import dropped_key
 from pytikv.model.records.equality import is_kept
 from pytikv.model.records.fields import ClassView, has_records, kind_of, view_of
-from pytikv.model.records.hints import accepts_aliases, input_names, is_pydantic_dataclass, resolved_hints
+from pytikv.model.records.hints import HIDDEN_TYPE, accepts_aliases, input_names, is_pydantic_dataclass, resolved_hints
 from pytikv.model.records.values import NO_TABLE
 
 # --- remaking ---------------------------------------------------------------------------------------------------------
@@ -392,7 +392,4 @@ def _check_class(cls: Any, table: str) -> None:
     except NameError as error:
         raise SchemaError(f"class {cls.__name__}: cannot read its type hints: {error}") from error
     except (AttributeError, TypeError) as error:
-        raise SchemaError(
-            f"class {cls.__name__}: cannot read its type hints: {error}. Check whether a field or a method hides a "
-            "type or a module of the same name"
-        ) from error
+        raise SchemaError(f"class {cls.__name__}: cannot read its type hints: {error}. {HIDDEN_TYPE}") from error

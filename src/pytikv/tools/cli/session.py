@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytikv
+from pytikv._support.files import is_absent
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.short_runs import age_imports
 
@@ -42,6 +43,6 @@ def refuse_missing(url: str) -> None:
 
     path = parse_target(url).path
     # Every RocksDB directory has the file CURRENT.
-    if path is not None and not Path(path, "CURRENT").exists():
+    if path is not None and is_absent(Path(path, "CURRENT")):
         advice = "check the path; `put` and `import` create a new store"
         raise Failure(f"there is no store at {path}", advice=advice, code=USAGE)
