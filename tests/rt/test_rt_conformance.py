@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import contextvars
+import gc
 import logging
 import threading
+import weakref
 from typing import Any
 
 import pytest
@@ -78,6 +80,34 @@ def test_deadline_in_the_past(harness: Any) -> None:
             await rt.wait(rt.create_future(), rt.now() - 1)
 
     harness.run(scenario)
+
+
+def test_a_task_that_returns_its_error_from_a_deadline_leaves_no_cycle(harness: Any) -> None:
+    alive: weakref.WeakSet[Exception] = weakref.WeakSet()
+
+    class Failure(Exception):
+        def __init__(self) -> None:
+            alive.add(self)
+
+    async def fail() -> None:
+        raise Failure
+
+    async def attempt(rt: Any) -> Exception | None:
+        try:
+            return await rt.with_deadline(fail(), rt.now())
+        except Failure as error:
+            return error
+
+    async def scenario(rt: Any) -> None:
+        await rt.gather(attempt(rt), attempt(rt))
+        await rt.sleep(0.001)
+        assert not alive
+
+    gc.disable()
+    try:
+        harness.run(scenario)
+    finally:
+        gc.enable()
 
 
 def test_wait_without_deadline(harness: Any) -> None:

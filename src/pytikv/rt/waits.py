@@ -131,3 +131,5 @@ async def with_deadline[T](loop: Loop, coroutine: Coroutine[Any, Any, T], deadli
         limit.timer.cancel()
         if limit.has_fired:
             task.uncancel()
+        # The task may return an exception, which references this frame.
+        del task, limit
