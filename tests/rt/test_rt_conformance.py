@@ -82,9 +82,7 @@ def test_deadline_in_the_past(harness: Any) -> None:
     harness.run(scenario)
 
 
-# A simulation keeps its last steps, and with them their tasks.
-@pytest.mark.parametrize("harness", ["aio", "uvloop", "caller"], indirect=True)
-def test_a_task_that_returns_its_error_from_a_deadline_leaves_no_cycle(harness: Any) -> None:
+def test_a_task_that_returns_its_error_from_a_deadline_leaves_no_cycle(real_harness: Any) -> None:
     alive: weakref.WeakSet[Exception] = weakref.WeakSet()
 
     class Failure(Exception):
@@ -107,7 +105,7 @@ def test_a_task_that_returns_its_error_from_a_deadline_leaves_no_cycle(harness: 
 
     gc.disable()
     try:
-        harness.run(scenario)
+        real_harness.run(scenario)
     finally:
         gc.enable()
 
