@@ -355,7 +355,6 @@ def as_step[T](
     detail: Any = None,
 ) -> CoroutineType[Any, Any, T]:
     """Wrap `coroutine` as a step of the current call. Without sinks, the argument is returned unchanged."""
-    # No argument is keyword-only, because CPython does not specialize the calls of such a function.
     record = current_record()
     if record is None:
         return coroutine  # type: ignore[return-value]  # a native coroutine

@@ -12,12 +12,6 @@ ASSIGNED = [*range(0xD800), *range(0xE000, 0x20000), *range(0xE0000, 0xE1000)]
 """The other planes have only ideographs and private characters."""
 
 
-@pytest.fixture(autouse=True, params=["as installed", "by the tables"])
-def each_way(request, monkeypatch):
-    if request.param == "by the tables":
-        monkeypatch.setattr(letter_case, "_IS_NATIVE", False)
-
-
 def test_the_capitals_of_later_versions_stay():
     # Unicode 16 has added these, the first as the capital of an old letter.
     text = "\ua7cb\u1c89\U00010d50"

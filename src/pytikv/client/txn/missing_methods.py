@@ -58,10 +58,7 @@ class _HidesSet(type):
 
 
 class HasNoSet(metaclass=_HidesSet):
-    """Base class of transactions, whose `put` is called `Set` in client-go and `set` in redis-py.
-
-    It has no `__getattr__`, which would slow down each access to any attribute of a transaction.
-    """
+    """Base class of transactions, whose `put` is called `Set` in client-go and `set` in redis-py."""
 
     __slots__ = ()
 

@@ -8,20 +8,16 @@ from __future__ import annotations
 
 import functools
 import re
-import unicodedata
 from collections.abc import Iterable
 from typing import Final
 
-UNICODE_VERSION: Final = "14.0.0"
-
-_IS_NATIVE: Final = unicodedata.unidata_version == UNICODE_VERSION
 _SIGMA: Final = "\N{GREEK CAPITAL LETTER SIGMA}"
 _FINAL_SIGMA: Final = "\N{GREEK SMALL LETTER FINAL SIGMA}"
 
 
 def lower(text: str) -> str:
     """Return what `str.lower` returns with Unicode 14.0."""
-    if _IS_NATIVE or text.isascii():
+    if text.isascii():
         return str.lower(text)
     if _SIGMA in text:
         text = re.sub(_SIGMA, _sigma_in_context, text)
@@ -30,7 +26,7 @@ def lower(text: str) -> str:
 
 def casefold(text: str) -> str:
     """Return what `str.casefold` returns with Unicode 14.0."""
-    if _IS_NATIVE or text.isascii():
+    if text.isascii():
         return str.casefold(text)
     return text.translate(_mapping(LOWER, FOLDED))
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import threading
 from collections.abc import Callable, Iterator
 from typing import Any
-from unittest import mock
 
 import pytest
 
@@ -66,6 +66,13 @@ def test_without_a_server_all_attempts_take_the_time_of_one_call(
 ) -> None:
     backend = gone._core._backend
     timestamp, allowed_s = backend.timestamp, []
+    sleep, slept_s, caller = backend.rt.sleep, [], threading.get_ident()
+
+    async def recorded_sleep(seconds: float) -> None:
+        # The client's background thread has pauses of its own.
+        if threading.get_ident() == caller:
+            slept_s.append(seconds)
+        await sleep(seconds)
 
     async def use_all_time(deadline: float) -> Any:
         allowed_s.append(deadline - backend.rt.now())
@@ -75,14 +82,14 @@ def test_without_a_server_all_attempts_take_the_time_of_one_call(
             await backend.rt.sleep(TIMEOUT_S)
 
     monkeypatch.setattr(backend, "timestamp", use_all_time)
-    monkeypatch.setattr(backend.rt, "sleep", sleep := mock.AsyncMock(wraps=backend.rt.sleep))
+    monkeypatch.setattr(backend.rt, "sleep", recorded_sleep)
     with pytest.raises(pytikv.TikvError, match=r"gave up after \d+ attempts? in") as caught:
         work(gone)
     assert caught.value.outcome is pytikv.Outcome.NOT_APPLIED
     assert len(allowed_s) == 1
     assert allowed_s[0] <= TIMEOUT_S
     # Nothing else waits either.
-    assert sum(call.args[0] for call in sleep.call_args_list) <= 3 * TIMEOUT_S
+    assert TIMEOUT_S <= sum(slept_s) <= 3 * TIMEOUT_S
 
 
 def test_run_retries_the_begin_of_a_transaction(monkeypatch: pytest.MonkeyPatch) -> None:

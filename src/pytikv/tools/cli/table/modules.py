@@ -272,7 +272,10 @@ def _import(name: str) -> Any:
     if directory not in sys.path:
         sys.path.insert(0, directory)
     try:
-        return _import_file(Path(name)) if name.endswith(".py") else importlib.import_module(name)
+        module = _import_file(Path(name)) if name.endswith(".py") else importlib.import_module(name)
+        # A name of `lazy import` has no value until it is used, and it may be a table.
+        for variable in list(vars(module)):
+            getattr(module, variable, None)
     except ModuleNotFoundError as error:
         advice = _ADVICE if error.name is not None and name.startswith(error.name) else ""
         raise Failure(f"module {name} cannot be imported: {error}", advice=advice, code=USAGE) from None
@@ -280,6 +283,7 @@ def _import(name: str) -> Any:
         raise Failure(f"the file {name} does not exist", advice=_ADVICE, code=USAGE) from None
     except Exception as error:
         raise Failure(f"module {name} cannot be imported: {type(error).__name__}: {error}", code=USAGE) from error
+    return module
 
 
 def _module_name(path: Path) -> str | None:
