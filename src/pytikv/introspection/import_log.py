@@ -129,9 +129,9 @@ class ImportLog:
 
     def _changed_at(self, status: os.stat_result) -> float:
         """Return when the contents of a file have last changed."""
-        if os.name != "posix":
-            # On Windows, the ctime is that of the file's creation.
-            return max(status.st_mtime, status.st_ctime)
+        if sys.platform == "win32":
+            # A copy keeps the mtime of its original.
+            return max(status.st_mtime, status.st_birthtime)
         # An entrypoint that runs `chown` and then `exec` changes the ctime within the life of this process.
         if status.st_ctime < self._began_at:
             return min(status.st_mtime, status.st_ctime)
