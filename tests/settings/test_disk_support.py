@@ -11,7 +11,7 @@ from pytikv.settings import disk_support
 
 @pytest.mark.parametrize(
     ("newest", "advice"),
-    [((3, 99), r'needs rocksdict: run pip install "pytikv\[server\]"'), ((3, 10), "no release .* use Python 3.10 or")],
+    [((3, 99), r'needs rocksdict: run pip install "pytikv\[server\]"'), ((3, 10), "no release .* use Python 3.10,")],
 )
 def test_the_error_names_the_package_and_a_way_out(monkeypatch, tmp_path, newest, advice):
     monkeypatch.setitem(sys.modules, "rocksdict", None)
