@@ -9,7 +9,9 @@ A test fails after any of these:
   background. The tests of the server and the recorded scenarios may send one; others need `breaks_protocol`.
 * **A reconnect that no fault explains.** A client lost a connection or a BatchCommands stream and opened another. A
   fault is a signal to a process, Ctrl-C, a server's shutdown, or an action of `FaultProxy` or of the simulated world.
-  A test that ends connections in another way has the mark `breaks_connections`.
+  A `ServerProcess` that logs an unanswered keepalive ping counts too: on a busy machine, one garbage collection can
+  stop the test's process for that long. A test that ends connections in another way has the mark
+  `breaks_connections`.
 """
 
 from __future__ import annotations
@@ -71,6 +73,7 @@ class WireGuard:
         self._losses: dict[str, str] = {}
         """Why the last connection or stream to an address ended, if no fault explains it."""
         self._has_fault = False
+        self._has_stalled = False
         self._untouched: weakref.WeakSet[ClientConnection] = weakref.WeakSet()
         """The connections that were opened after the last fault. Older ones may notice it in a later test."""
         self._log_read: weakref.WeakKeyDictionary[ServerProcess, int] = weakref.WeakKeyDictionary()
@@ -114,7 +117,8 @@ class WireGuard:
         errors, self._protocol_errors = self._protocol_errors, []
         fatal_requests, self._fatal_requests = self._fatal_requests, []
         reconnects, self._reconnects = self._reconnects, []
-        if marks & MARKS.keys():
+        has_stalled, self._has_stalled = self._has_stalled, False
+        if marks & MARKS.keys() or has_stalled:
             self.note_fault()
         self._losses.clear()
         self._has_fault = False
@@ -123,7 +127,7 @@ class WireGuard:
         found = [f"protocol error: {text}" for text in errors]
         if not tests_the_server:
             found += [f"a request that would crash a real TiKV: {text}" for text in fatal_requests]
-        if "breaks_connections" not in marks:
+        if "breaks_connections" not in marks and not has_stalled:
             found += [f"reconnect without a fault: {text}" for text in reconnects]
         return list(dict.fromkeys(found))
 
@@ -160,6 +164,7 @@ class WireGuard:
         text = _read_from(descriptor, start)
         self._log_read[server] = start + len(text)
         self._protocol_errors += [line.decode(errors="replace") for line in _LOGGED.findall(text)]
+        self._has_stalled |= b"did not answer a keepalive ping" in text
 
     # --- reconnects ---------------------------------------------------------------------------------------------------
 

@@ -43,6 +43,22 @@ _TITLES = {
 }
 
 
+_UrlOption = Annotated[
+    str | None,
+    typer.Option(envvar="PYTIKV_URL", description="Use this store instead: tikv://HOST:PORT or embedded:///PATH."),
+]
+_ClusterOption = Annotated[
+    bool,
+    typer.Option("--cluster", description="Only sell seats, on a local cluster that loses a store during the sale."),
+]
+_SvgOption = Annotated[
+    Path | None,
+    typer.Option(
+        metavar="FILE", dir_okay=False, description="Write an SVG chart of the comparison. Implies --compare."
+    ),
+]
+
+
 @command(
     "pytikv demo",
     "pytikv demo /tmp/store --all",
@@ -55,10 +71,7 @@ def demo(
     path: Annotated[
         str | None, typer.Argument(description="Directory of an embedded store. Default: temporary.")
     ] = None,
-    url: Annotated[
-        str | None,
-        typer.Option(envvar="PYTIKV_URL", description="Use this store instead: tikv://HOST:PORT or embedded:///PATH."),
-    ] = None,
+    url: _UrlOption = None,
     days: Annotated[
         int, typer.Option(ge=1, le=365, description="Number of days of flights to load, from January 1.")
     ] = 90,
@@ -70,19 +83,9 @@ def demo(
     compare: Annotated[
         bool, typer.Option("--compare", description="Repeat the sale to compare the locking strategies. Takes longer.")
     ] = False,
-    cluster: Annotated[
-        bool,
-        typer.Option(
-            "--cluster", description="Only sell seats, on a local cluster that loses a store during the sale."
-        ),
-    ] = False,
+    cluster: _ClusterOption = False,
     binaries: BinariesOption = None,
-    svg: Annotated[
-        Path | None,
-        typer.Option(
-            metavar="FILE", dir_okay=False, description="Write an SVG chart of the comparison. Implies --compare."
-        ),
-    ] = None,
+    svg: _SvgOption = None,
     serve_metrics: Annotated[
         str | None, typer.Option(metavar="[HOST:]PORT", description="Serve metrics for Prometheus at this address.")
     ] = None,

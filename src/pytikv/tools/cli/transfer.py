@@ -44,23 +44,27 @@ EncodingsOption = Annotated[
 ]
 
 
+_FileArgument = Annotated[
+    str,
+    typer.Argument(
+        description="File (.xlsx, .xlsb, .xls, .ods; .csv, .tsv, .json, .jsonl, also .gz or .zip). "
+        "- reads standard input."
+    ),
+]
+_KeyOption = Annotated[
+    str,
+    typer.Option(metavar="SPEC", description="Column of the key, or a template: 'flight/{carrier}/{flight:04}'."),
+]
+
+
 @command(
     "pytikv import airports.csv --key 'airport/{icao}' --value-json",
     "pytikv import flights.csv.zip --key 'flight/{carrier}/{flight:04}' --value-json --resume state",
     "zcat dump.jsonl.gz | pytikv import - --format jsonl --url embedded:///var/lib/app",
 )
 def import_(
-    file: Annotated[
-        str,
-        typer.Argument(
-            description="File (.xlsx, .xlsb, .xls, .ods; .csv, .tsv, .json, .jsonl, also .gz or .zip). "
-            "- reads standard input."
-        ),
-    ],
-    key: Annotated[
-        str,
-        typer.Option(metavar="SPEC", description="Column of the key, or a template: 'flight/{carrier}/{flight:04}'."),
-    ] = "key",
+    file: _FileArgument,
+    key: _KeyOption = "key",
     value: Annotated[str, typer.Option(metavar="SPEC", description="Column of the value, or a template.")] = "value",
     value_json: Annotated[
         bool, typer.Option("--value-json", description="Store the whole row as a JSON object.")

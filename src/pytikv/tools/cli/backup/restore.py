@@ -37,6 +37,12 @@ GiveUpOption = Annotated[
 ]
 
 
+_SkipDamagedOption = Annotated[
+    bool,
+    typer.Option("--skip-damaged", description="Restore the intact files, list what is lost, and exit with code 1."),
+]
+
+
 @command(
     "pytikv restore /mnt/nightly --url embedded:///var/lib/drill",
     "pytikv restore /mnt/nightly --table user --as user_before",
@@ -56,12 +62,7 @@ def restore(
     ] = None,
     replace: ReplaceOption = False,
     yes: YesOption = False,
-    skip_damaged: Annotated[
-        bool,
-        typer.Option(
-            "--skip-damaged", description="Restore the intact files, list what is lost, and exit with code 1."
-        ),
-    ] = False,
+    skip_damaged: _SkipDamagedOption = False,
     allow_partial: Annotated[
         bool, typer.Option("--allow-partial", description="Restore a range although it has only a part of a table.")
     ] = False,
