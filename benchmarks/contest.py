@@ -29,7 +29,11 @@ FULL = Effort(rounds=9, round_seconds=0.7, largest_store=10**6, largest_region_c
 
 @dataclasses.dataclass(frozen=True)
 class Contender:
-    """A worker to start. With `peer`, it runs in that client's environment and gets PD's address, not a URL."""
+    """A benchmark worker.
+
+    `peer` names a third-party client. The worker then runs in that client's virtual environment, and receives PD's
+    address instead of a URL.
+    """
 
     name: str
     script: str

@@ -138,7 +138,7 @@ def scratch() -> Iterator[Path]:
 
 
 def peers_python(client: str) -> str:
-    """Return the interpreter of another client's environment, which is created on first use. Raises Unavailable."""
+    """Return the Python of a third-party client's virtual environment, creating it if needed. Raises Unavailable."""
     made = subprocess.run(
         [sys.executable, str(ROOT / "interop" / "peers.py"), client], capture_output=True, text=True, check=False
     )

@@ -26,7 +26,8 @@ class Unavailable(Exception):
 
 
 def _can_make_environments(python: Path) -> bool:
-    """A shim of pyenv may refuse to run, and Debian's Python has no ensurepip without the package python3-venv."""
+    """Return whether this interpreter runs and can create a virtual environment with pip."""
+    # A pyenv shim may refuse to run, and Debian's Python lacks ensurepip unless python3-venv is installed.
     try:
         return not subprocess.run([python, "-c", "import ensurepip"], capture_output=True, check=False).returncode
     except OSError:

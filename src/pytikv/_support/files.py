@@ -149,7 +149,7 @@ else:
 
 
 def is_absent(path: Path) -> bool:
-    """Return whether `path` certainly does not exist. `Path.exists` is also False if the user may not look."""
+    """Return True if `path` does not exist. Unlike `not path.exists()`, return False if permission is denied."""
     try:
         path.stat()
     except OSError as error:

@@ -8,5 +8,5 @@ from collections.abc import Callable
 
 
 def signature_of(function: Callable[..., object]) -> inspect.Signature:
-    """Like `inspect.signature`, but the annotations may have names that only type checkers import."""
+    """Return the signature, even if an annotation uses a name that is imported only under `TYPE_CHECKING`."""
     return inspect.signature(function, annotation_format=Format.FORWARDREF)

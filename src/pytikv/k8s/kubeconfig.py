@@ -74,7 +74,8 @@ def find_access(context: str | None = None, kubeconfig: str | os.PathLike[str] |
     else:
         paths = [Path(path) for path in (listed or _DEFAULT).split(os.pathsep) if path]
     paths = [path.expanduser() for path in paths]
-    # A pipe, as from `<(command)` in a shell, counts as a file. So does an unreadable one, whose cluster may be meant.
+    # A pipe, as from `<(command)` in a shell, counts as a file.
+    # An unreadable file is not skipped, because the next file may select another cluster.
     found = [path for path in paths if not (is_absent(path) or path.is_dir() or path.is_char_device())]
     if not found:
         names = ", ".join(map(str, paths))

@@ -53,7 +53,7 @@ _HASHED_TOGETHER: Final = 4096
 _BLOCKING_MAX_S: Final = 0.001
 
 
-type _Step = "tuple[SimRuntime, Callable[[], None]]"
+type _Step = tuple[SimRuntime, Callable[[], None]]
 
 
 class SimulationStuck(RuntimeError):

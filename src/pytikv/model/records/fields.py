@@ -280,6 +280,6 @@ def is_flat(hint: Any) -> bool:
         return True
     if isinstance(hint, type) and not isinstance(hint, types.GenericAlias):
         return hint in BY_CLASS or hint is type(None) or issubclass(hint, enum.Enum)
-    if typing.get_origin(hint) in (typing.Union, types.UnionType):
+    if typing.get_origin(hint) is typing.Union:
         return all(is_flat(part) for part in typing.get_args(hint))
     return False

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import enum
-import types
 import typing
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
@@ -57,7 +56,7 @@ def arms(hint: Any, wrappers: tuple[Any, ...] = _WRAPPERS) -> list[Any]:
     origin = typing.get_origin(hint)
     if origin in wrappers:
         return arms(typing.get_args(hint)[0], wrappers)
-    if origin in (typing.Union, types.UnionType):
+    if origin is typing.Union:
         return [arm for part in typing.get_args(hint) for arm in arms(part, wrappers)]
     if not isinstance(hint, typing.TypeVar) and (meant := aliased(hint)) is not None:
         return arms(meant, wrappers)
@@ -79,7 +78,7 @@ def aliased(hint: Any) -> Any:
 
 
 def _arguments_of(alias: Any) -> dict[Any, tuple[Any, ...]]:
-    """Return what the type parameters of an alias stand for. `*Ts` takes any number of types, and the others one."""
+    """Map each type parameter of an alias to a tuple of its arguments. Only a variadic parameter can have several."""
     parameters, left = getattr(alias, "__type_params__", ()), typing.get_args(alias)
     given: dict[Any, tuple[Any, ...]] = {}
     for position, parameter in enumerate(parameters, start=1):

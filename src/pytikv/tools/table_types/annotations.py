@@ -58,7 +58,7 @@ class Annotations:
     def _alternatives(self, hint: Any) -> Iterator[str | None]:
         """Yield each alternative of a type, or None for one that is unknown. Unlike `arms`, this keeps a NewType."""
         origin = typing.get_origin(hint)
-        if origin in (typing.Union, types.UnionType):
+        if origin is typing.Union:
             for part in typing.get_args(hint):
                 yield from self._alternatives(part)
         elif origin in (typing.Annotated, typing.Final):

@@ -220,6 +220,7 @@ def orders_of(text: str) -> set[DateOrder]:
 def read_date(text: str, form: ValueFormat = UNKNOWN_FORMAT) -> datetime.date:
     """Parse a date. A time after it is accepted only if it is midnight."""
     moment = _read_moment(text, form)
+    # `fromisoformat` reads 24:00 as 00:00 of the next day.
     if moment.time() != datetime.time() or _END_OF_DAY.match(_plain(text)):
         raise ValueError("it has a time, but the field contains dates")
     return moment.date()
@@ -323,7 +324,7 @@ def _time_of(text: str) -> datetime.time:
 
 def read_time(text: str, form: ValueFormat = UNKNOWN_FORMAT) -> datetime.time:
     """Parse a time of day."""
-    # `fromisoformat` would take the end of the day for its beginning.
+    # `fromisoformat` reads 24:00 as 00:00.
     if text.strip().removeprefix("T").startswith("24"):
         raise ValueError("a time of day must be before 24:00")
     try:

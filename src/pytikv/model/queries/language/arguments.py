@@ -243,7 +243,7 @@ def _shares_field(cls: type, subject: Subject) -> bool:
     if subject.cls in cls.__mro__:
         return True
     common = set(cls.__mro__).intersection(subject.cls.__mro__)
-    # The annotations may have names that only type checkers import.
+    # An annotation may use a name that is imported only under `TYPE_CHECKING`.
     names = (vars(base) | get_annotations(base, format=Format.FORWARDREF) for base in common)
     return any(subject.field in of_base for of_base in names)
 

@@ -11,7 +11,6 @@ import enum
 import keyword
 import math
 import re
-import types
 import typing
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
@@ -43,7 +42,7 @@ from pytikv.model.schema.definition.types import (
 from pytikv.model.schema.definition.values import as_json, fault_of, typed
 
 _TEXT_MODULES: Final = ("pathlib", "ipaddress", "zoneinfo", "pydantic.networks")
-_WRAPPERS: Final = (typing.Final, typing.Required, typing.NotRequired, typing.Union, types.UnionType)
+_WRAPPERS: Final = (typing.Final, typing.Required, typing.NotRequired, typing.Union)
 _OF_PYDANTIC: Final[dict[str, Any]] = {
     "AwareDatetime": {"type": "string", "format": "date-time", LIMITS: {"tz": True}},
     "NaiveDatetime": {"type": "string", "format": "date-time", LIMITS: {"tz": False}},
