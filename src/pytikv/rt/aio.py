@@ -253,7 +253,8 @@ class AioRuntime(WithoutLeases):
         try:
             await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION) if tasks else None
         except asyncio.CancelledError as error:
-            outer = error
+            # The frame of `asyncio.wait` references the current task, which will keep this error: a reference cycle.
+            outer = error.with_traceback(None)
         outer = await self._cancel_rest(tasks, outer)
         # `ended` would lack a task that failed while the cancellation arrived.
         for task in tasks:
@@ -280,7 +281,7 @@ class AioRuntime(WithoutLeases):
             try:
                 _, left = await asyncio.wait(left)
             except asyncio.CancelledError as error:
-                outer = outer or error
+                outer = outer or error.with_traceback(None)
         return outer
 
     async def with_deadline[T](self, coroutine: Coroutine[Any, Any, T], deadline: float, extend: Extend = None) -> T:
