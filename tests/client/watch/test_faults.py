@@ -369,6 +369,65 @@ def test_the_error_for_a_transaction_beyond_the_temporary_file_says_what_helps(p
     play(test)
 
 
+@pytest.fixture
+def delay_looks(monkeypatch):
+    """Return a function that makes the next looks for range deletes take `seconds`."""
+    look = watching._History.notes_due_after
+
+    def delay(scene, seconds):
+        async def delayed(history, after_ts, ts):
+            await scene.rt.sleep(seconds)
+            return await look(history, after_ts, ts)
+
+        monkeypatch.setattr(watching._History, "notes_due_after", delayed)
+
+    return delay
+
+
+def small_and_oversized(scene):
+    return scene.set(b"z", b"small"), scene.put(*[(PREFIX + b"%d" % number, bytes(2000)) for number in range(20)])
+
+
+@pytest.mark.parametrize("look_s", [0, 0.4, 1.1, 2.5, 6])
+@pytest.mark.parametrize("is_live", [True, False])
+def test_an_error_follows_the_changes_that_wait_for_a_look(play, delay_looks, look_s, is_live):
+    async def test(scene):
+        async with scene.db.watch(buffer_bytes=4096) as watch:
+            await scene.rt.sleep(1.3 if is_live else 0)
+            delay_looks(scene, look_s)
+            _, oversized = small_and_oversized(scene)
+            assert told([await watch.poll(30)]) == [(b"z", b"small", None)]
+            with pytest.raises(pytikv.WatchBroken, match=f"committed at {oversized}") as caught:
+                await watch.poll(30)
+            assert caught.value.resume_ts == oversized - 1
+
+    play(test)
+
+
+def test_an_error_waits_for_a_look_only_until_the_timeout(play, delay_looks):
+    async def test(scene):
+        async with scene.db.watch(buffer_bytes=4096) as watch:
+            delay_looks(scene, 1000)
+            small, _ = small_and_oversized(scene)
+            with pytest.raises(pytikv.WatchBroken, match="too large") as caught:
+                await watch.poll(15)
+            assert caught.value.resume_ts < small
+
+    play(test, timeout=10)
+
+
+def test_a_watch_closes_at_once_while_its_error_waits_for_a_look(play, delay_looks):
+    async def test(scene):
+        async with scene.db.watch(buffer_bytes=4096) as watch:
+            delay_looks(scene, 1000)
+            small_and_oversized(scene)
+            assert await watch.poll(5) is None
+            closing_at = scene.rt.now()
+        assert scene.rt.now() - closing_at < 0.1
+
+    play(test, timeout=10)
+
+
 def test_a_commit_over_max_message_bytes_comes_from_a_scan_or_ends_the_watch(play, monkeypatch):
     receive = remote._Link.receive
 

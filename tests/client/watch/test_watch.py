@@ -143,18 +143,17 @@ def test_an_ordered_watch_delivers_transactions_of_several_buffers_whole(db, wat
 @each_once
 def test_a_transaction_over_eight_buffers_ends_the_watch_after_all_earlier_changes(db, watcher):
     with watcher.watch(buffer_bytes=4096) as changes:
-        small = write(db, {b"z": b"small"})
+        write(db, {b"z": b"small"})
         large = write(db, {b"%d" % number: LONG * 5 for number in range(20)})
         assert told(take(changes, 1)) == [(b"z", b"small", None)]
         with pytest.raises(pytikv.WatchBroken, match="Raise buffer_bytes") as caught:
             take(changes, 1)
-    # The position may stay at the last look for range deletes.
-    assert small <= caught.value.resume_ts < large
+    assert caught.value.resume_ts == large - 1
     with watcher.watch(start_ts=changes.start_ts, buffer_bytes=4096) as again:
         assert len(take(again, 1)) == 1
         with pytest.raises(pytikv.WatchBroken, match="Raise buffer_bytes") as caught:
             take(again, 1)
-    assert small <= caught.value.resume_ts < large
+    assert caught.value.resume_ts == large - 1
     with watcher.watch(start_ts=caught.value.resume_ts) as changes:
         assert len(read_up_to(changes, large)) == 20
 

@@ -178,6 +178,7 @@ class Feed:
         """How far PD's time is ahead of the runtime's."""
         self._clock_read_at = rt.now()
         self._woken: SharedFuture[None] = SharedFuture()
+        self._failed: SharedFuture[None] = SharedFuture()
         self._stopping: SharedFuture[None] = SharedFuture()
         self._ended: SharedFuture[None] = SharedFuture()
         rt.spawn(self._run(), name="watch")
@@ -205,8 +206,9 @@ class Feed:
         self.stop()
 
     def _fail(self, error: Exception) -> None:
-        self.inbox.end(error)
-        self._stopping.set_result(None)
+        # The frontier may be inconsistent now, and the other streams are still being read.
+        self.inbox.seal()
+        self._failed.set_exception(error)
 
     def _wake(self) -> None:
         self._woken.set_result(None)
@@ -219,12 +221,14 @@ class Feed:
     async def _run(self) -> None:
         forget_ambient()
         forget_record()
-        stalls = Stalls(self._rt, self._history, self._frontier, self._subscriptions)
-        chores = [stalls.look, self._tend] + ([] if self.keeper is None else [self.keeper.tend])
-        loops = [*map(self._repeat, chores)] + ([] if self._guard is None else [self._guard.run()])
+        loops = [self._until_stopped(), self._follow_stores()]
+        if self.keeper is not None:
+            loops.append(self._repeat(self.keeper.tend))
+        if self._guard is not None:
+            loops.append(self._guard.run())
         try:
             try:
-                await self._rt.gather(self._until_stopped(), self._keep_subscribed(), *loops)
+                await self._rt.gather(*loops)
             except Exception as error:
                 self.inbox.end(error)
             finally:
@@ -242,6 +246,21 @@ class Feed:
     async def _until_stopped(self) -> None:
         await self._rt.wait(self._stopping, None)
         raise _Stopped
+
+    async def _follow_stores(self) -> None:
+        """Fill the inbox until an error occurs. Raise it when the changes before it have reached the reader's queue."""
+        stalls = Stalls(self._rt, self._history, self._frontier, self._subscriptions)
+        chores = self._repeat(stalls.look), self._repeat(self._tend)
+        try:
+            await self._rt.gather(self._until_failed(), self._keep_subscribed(), *chores)
+        except Exception:
+            # The guard still runs, and lets the held changes pass after its next look.
+            with ignore_timeout():
+                await self._rt.wait(self.inbox.seal(), self._rt.now() + self._plan.timeout_s)
+            raise
+
+    async def _until_failed(self) -> None:
+        await self._rt.wait(self._failed, None)
 
     async def _repeat(self, chore: Callable[[], Awaitable[None]]) -> None:
         while True:

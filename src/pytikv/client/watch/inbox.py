@@ -106,9 +106,25 @@ class Inbox:
         self._lock = mutex()
         self._batches: deque[Batch] = deque()
         self._arrival: SharedFuture[None] | None = None
+        self._is_sealed = False
+        self._drained: SharedFuture[None] = SharedFuture()
 
     def add(self, versions: list[Version], position: int) -> None:
         """Add versions. All versions up to `position` are among them or were added before."""
+        if not self._is_sealed:
+            self._add_or_hold(versions, position)
+
+    def seal(self) -> SharedFuture[None]:
+        """Ignore further calls of `add`. Return a future that is done when no versions are held any more."""
+        self._is_sealed = True
+        self._note_drained()
+        return self._drained
+
+    def _note_drained(self) -> None:
+        if self._is_sealed and not self.held:
+            self._drained.set_result(None)
+
+    def _add_or_hold(self, versions: list[Version], position: int) -> None:
         # In an ordered watch, each version is a position.
         is_unchecked = self._ordered and position > self.checked_ts
         if not self.held and not is_unchecked and (self._is_log or not _has_restored(versions)):
@@ -129,7 +145,8 @@ class Inbox:
         for at, (versions, position) in enumerate(held):
             with self._lock:
                 self.unread -= size_of(versions)
-            (self._add if at < count else self.add)(versions, position)
+            (self._add if at < count else self._add_or_hold)(versions, position)
+        self._note_drained()
 
     def _add(self, versions: list[Version], position: int) -> None:
         batches, low = [], 0
