@@ -6,7 +6,7 @@ This module must not import `annotations` from `__future__`, which would turn it
 import dataclasses
 import datetime
 import uuid
-from typing import TYPE_CHECKING, Annotated, NewType
+from typing import TYPE_CHECKING, Annotated, Any, NewType
 
 import msgspec
 import pydantic
@@ -127,3 +127,33 @@ def test_a_member_that_hides_a_type_is_named_as_a_cause():
     for cls in (Token, Event, Sized):
         with pytest.raises(SchemaError, match="hides a type"):
             Table("hidden", cls, key="id")
+
+
+type Json = int | str | list[Json] | dict[str, Json]
+type Shallow = int | str | list[Any] | dict[str, Any]
+
+
+@dataclasses.dataclass
+class Envelope:
+    content: Json
+
+
+@pytest.mark.parametrize("codec", ["json", "msgpack"])
+@pytest.mark.parametrize("hint", [Json, list[Json] | None, Envelope])
+@pytest.mark.parametrize("make_class", [dataclasses.make_dataclass, msgspec.defstruct])
+def test_a_recursive_alias_is_refused_with_advice(make_class, hint, codec):
+    with pytest.raises(SchemaError, match=r"type alias that refers to itself.*Any.*pydantic"):
+        Table("page", make_class("Page", [("id", int), ("body", hint)]), key="id", codec=codec)
+
+
+@pytest.mark.parametrize(
+    "cls",
+    [
+        dataclasses.make_dataclass("Page", [("id", int), ("body", Shallow)]),
+        pydantic.create_model("Page", id=int, body=Json),
+    ],
+)
+def test_the_advice_for_a_recursive_alias_works(db, cls):
+    pages, page = Table("page", cls, key="id"), cls(id=1, body={"a": [1, {"b": ["c"]}]})
+    pages.put(db, page)
+    assert pages.get(db, 1) == page

@@ -128,6 +128,12 @@ class _MapBody[R](Body[R]):
             raise SchemaError(
                 f"table {records.table!r}: the codec {codec} cannot store {records.cls.__name__}: {error}{advice}"
             ) from error
+        except RecursionError:
+            raise SchemaError(
+                f"table {records.table!r}: the codec {codec} cannot store {records.cls.__name__}, because it uses a "
+                "type alias that refers to itself. Replace the inner reference with Any, as in "
+                "`type Tree = int | list[Any]`, or use a pydantic model"
+            ) from None
         self.typed = self._typed
         arguments = [field for field in records.fields.values() if field.is_argument]
         self._is_native = model is None and len(arguments) == len(member_hints(records.cls))
