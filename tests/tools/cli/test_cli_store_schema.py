@@ -88,10 +88,11 @@ def test_a_table_with_two_declarations_is_read(db_0_6, with_module, words):
     assert with_module("table", *words.split(), more="script = old.grouped()").code == 0
 
 
-def test_maintain_refuses_two_declarations_only_of_a_table_that_it_sweeps(db_0_6, with_module):
-    expiring = """
+@pytest.mark.parametrize("expires", [("until", "until"), ("until", None), (None, "until")])
+def test_maintain_refuses_two_declarations_only_of_a_table_that_it_sweeps(db_0_6, with_module, expires):
+    expiring = f"""
 from datetime import datetime
-logins, script = [old.table("login", until=datetime, options={"expires": "until"}) for _ in range(2)]
+logins, script = [old.table("login", until=datetime, options=dict(expires=field)) for field in {expires}]
 """
     before = pairs(db_0_6)
     done = with_module("maintain", "--once", more=expiring)

@@ -49,10 +49,8 @@ class DutyFlags:
             scope = dataclasses.replace(scope, backups=BackupFolder(self.backups, self.backup_age or _BACKUP_AGE_S))
         if self.tables:
             declared = declarations(self.tables)
-            tables = by_name(declared)
             if for_sweeps:
-                from pytikv.tools.maintain.maintainer import swept_tables
-
-                refuse_ambiguous(self.tables, declared, swept_tables(tables))
-            scope = dataclasses.replace(scope, tables=tables, module=self.tables)
+                expiring = [table for table in declared if table.schema.expires is not None]
+                refuse_ambiguous(self.tables, declared, by_name(expiring))
+            scope = dataclasses.replace(scope, tables=by_name(declared), module=self.tables)
         return scope

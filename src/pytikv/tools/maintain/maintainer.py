@@ -108,7 +108,7 @@ class Maintainer:
         self._pauses = pauses
         self._status = status
         self._has_long_life_time = site.scope.life_time_s > life_times.DEFAULT_LIFE_TIME_S
-        expiring = swept_tables(site.scope.tables or {})
+        expiring = _expiring(site.scope.tables or {})
         self._sweeps: dict[str, Work] = {
             f"sweep {label}": functools.partial(self._sweep, label, table, Unattended())
             for label, table in expiring.items()
@@ -276,8 +276,7 @@ class Maintainer:
             self._status.safe_point_s = Timestamp(safe_point).physical_ms / 1000
 
 
-def swept_tables(tables: Mapping[str, Table[Any]]) -> dict[str, Table[Any]]:
-    """Return those of `tables` whose expired rows `maintain` deletes."""
+def _expiring(tables: Mapping[str, Table[Any]]) -> dict[str, Table[Any]]:
     return {label: table for label, table in tables.items() if table.schema.expires is not None}
 
 
