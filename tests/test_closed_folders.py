@@ -5,9 +5,9 @@ import os
 
 import pytest
 
-from pytikv.backup.store.stores import is_missing
 from pytikv.errors import ConfigError
 from pytikv.k8s.kubeconfig import find_access
+from pytikv.settings.url import parse_target
 from pytikv.tools.cli.session import refuse_missing
 
 
@@ -26,8 +26,8 @@ def closed(tmp_path, monkeypatch):
 
 
 def test_a_store_in_a_closed_folder_may_exist(closed, tmp_path):
-    assert is_missing(f"embedded://{tmp_path / 'absent'}")
-    assert not is_missing(f"embedded://{closed}")
+    assert parse_target(f"embedded://{tmp_path / 'absent'}").is_missing()
+    assert not parse_target(f"embedded://{closed}").is_missing()
     refuse_missing(f"embedded://{closed}")
 
 

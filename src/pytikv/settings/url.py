@@ -17,9 +17,10 @@ import dataclasses
 import re
 import urllib.parse
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import Final, Literal
 
-from pytikv._support.files import path_in_url
+from pytikv._support.files import is_absent, path_in_url
 from pytikv.codec.address import is_loopback_host, join_address
 from pytikv.errors import ConfigError, WrongType
 from pytikv.settings.kinds import boolean, is_secret
@@ -65,6 +66,11 @@ class Target:
     def is_private(self) -> bool:
         """Whether this is a store in memory that only one client can open."""
         return self.scheme == "embedded" and self.path is None and self.name is None
+
+    def is_missing(self) -> bool:
+        """Return whether this is an embedded store on disk that does not exist."""
+        # Every RocksDB directory has this file.
+        return self.path is not None and is_absent(Path(self.path, "CURRENT"))
 
     def __str__(self) -> str:
         """The target without its query, for messages."""

@@ -20,7 +20,7 @@ from pytikv.backup.errors import BackupError, TakenOver
 from pytikv.backup.job import Job
 from pytikv.backup.markers import MARKER_PREFIX, Event, Unfinished, hash_of, in_state, next_state
 from pytikv.backup.spans import KINDS, Kind, Span, any_overlap, check_kind
-from pytikv.backup.store.stores import Store, is_missing, open_store, with_retries
+from pytikv.backup.store.stores import Store, open_store, with_retries
 from pytikv.calls.current import deadline
 from pytikv.client.base import ConnectTarget
 from pytikv.client.handover import last_restore
@@ -312,7 +312,7 @@ def unfinished(store: ConnectTarget, *, kind: Kind | None = None) -> list[Unfini
         kind: Only those that write "txn" or "raw" data.
     """
     check_kind(kind)
-    if isinstance(store, str) and (parse_target(store).is_private or is_missing(store)):
+    if isinstance(store, str) and (parse_target(store).is_private or parse_target(store).is_missing()):
         return []
     with open_store(store, must_exist=True) as opened:
         if opened.holds_both:

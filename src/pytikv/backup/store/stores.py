@@ -7,10 +7,8 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
-from pathlib import Path
 from typing import Any, Final, cast
 
-from pytikv._support.files import is_absent
 from pytikv.backup.errors import BackupError
 from pytikv.backup.format.manifests import Origin
 from pytikv.backup.markers import RESERVED
@@ -297,13 +295,6 @@ class Store:
         return True
 
 
-def is_missing(url: str) -> bool:
-    """Return whether a URL names an embedded store on disk that does not exist."""
-    path = parse_target(url).path
-    # Every RocksDB directory has this file.
-    return path is not None and is_absent(Path(path, "CURRENT"))
-
-
 @contextlib.contextmanager
 def open_store(target: ConnectTarget, *, must_exist: bool) -> Iterator[Store]:
     """Connect to a database. With `must_exist`, a missing embedded store raises an error instead of being created."""
@@ -311,7 +302,7 @@ def open_store(target: ConnectTarget, *, must_exist: bool) -> Iterator[Store]:
         place = parse_target(target)
         if place.is_private:
             raise InvalidArgument(f"{_PRIVATE} would open a new, empty store: pass the open client instead of this URL")
-        if must_exist and is_missing(target):
+        if must_exist and place.is_missing():
             raise InvalidArgument(f"there is no store at {place.path}")
     with contextlib.ExitStack() as stack:
         yield Store(target, stack)
@@ -319,7 +310,7 @@ def open_store(target: ConnectTarget, *, must_exist: bool) -> Iterator[Store]:
 
 def identity_of(target: ConnectTarget) -> str | None:
     """Return the `Origin.identity` of a database, or None for an embedded store that does not exist yet."""
-    if isinstance(target, str) and is_missing(target):
+    if isinstance(target, str) and parse_target(target).is_missing():
         return None
     with open_store(target, must_exist=True) as store:
         return store.origin.identity

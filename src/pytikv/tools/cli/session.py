@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Any
 
 import pytikv
-from pytikv._support.files import is_absent
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.short_runs import age_imports
 
@@ -41,8 +39,7 @@ def refuse_missing(url: str) -> None:
     """Raise Failure if an embedded store does not exist, so that reading does not create an empty store."""
     from pytikv.settings.url import parse_target
 
-    path = parse_target(url).path
-    # Every RocksDB directory has the file CURRENT.
-    if path is not None and is_absent(Path(path, "CURRENT")):
+    target = parse_target(url)
+    if target.is_missing():
         advice = "check the path; `put` and `import` create a new store"
-        raise Failure(f"there is no store at {path}", advice=advice, code=USAGE)
+        raise Failure(f"there is no store at {target.path}", advice=advice, code=USAGE)
