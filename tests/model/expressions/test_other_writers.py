@@ -10,7 +10,7 @@ import pytest
 from pytikv.model import Index, SchemaError, Table, UniqueViolation, columns
 from pytikv.model.schema.catalog import leases
 from pytikv.model.schema.catalog.row import CatalogRow
-from tests.support.releases import environment_of
+from tests.support.releases import RELEASES, environment_of
 from tests.support.table_parts import catalog_key_of, catalog_of
 from tests.support.unstored_tables import put_unstored
 
@@ -165,6 +165,58 @@ def test_an_earlier_version_neither_reads_nor_maintains_such_an_index(new_place,
                 table.build_index(db, index)
                 assert table.select(condition).count(db) == found
             assert not table.check(db).problems
+
+
+WITH_ALIASES = """
+import dataclasses, datetime, sys, pytikv
+from typing import Any
+from pytikv.model import Index, Table, UniqueViolation, columns
+type Maybe[T] = T | None
+Row = dataclasses.make_dataclass("Row", [("id", int), ("email", Maybe[str]), ("deleted", Maybe[datetime.datetime])])
+c = columns(Row)
+users = Table("user", Row, key="id", unique=[Index("email", where=c.deleted == None, name="login")])
+with pytikv.connect(sys.argv[1]) as db:
+    count = users.select().count(db)
+    users.put(db, Row(count, f"user {count}", None))
+    users.put(db, Row(count + 1, "user 0", datetime.datetime.now(datetime.UTC)))
+    for live in range(0, count + 1, 2):
+        try:
+            sys.exit(f"a duplicate was stored: {users.put(db, Row(99, f'user {live}', None))}")
+        except UniqueViolation:
+            pass
+    assert not users.check(db).problems
+"""
+
+
+@pytest.fixture
+def run_program(new_place, tmp_path):
+    """Return a function that runs a program on one store, with this version or with a release."""
+    url = new_place("served v1").url
+
+    def run(program, release=None):
+        environment = release and environment_of(dict(RELEASES)[release], tmp_path)
+        command = [sys.executable, "-c", program, url]
+        return subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=120)
+
+    return run
+
+
+@pytest.mark.long
+@pytest.mark.process
+def test_an_index_stays_usable_if_an_earlier_version_did_not_know_the_type_of_its_input(run_program):
+    for release in ("0.6.1", None, "0.6.1"):
+        done = run_program(WITH_ALIASES, release)
+        assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.long
+@pytest.mark.process
+def test_an_input_that_was_declared_as_any_gets_a_type_only_by_a_migration(run_program):
+    untyped = WITH_ALIASES.replace("Maybe[datetime.datetime]", "Any").replace(
+        "datetime.datetime.now(datetime.UTC)", "1"
+    )
+    assert run_program(untyped, "0.6.1").returncode == 0
+    assert "allows fewer values than Any" in run_program(WITH_ALIASES).stderr
 
 
 def test_another_writer_cannot_maintain_an_expression_whose_condition_is_a_function(db):

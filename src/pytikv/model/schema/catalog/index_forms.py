@@ -304,7 +304,9 @@ def _is_renamed(old: str, new: str, has_field: Callable[[str], bool]) -> bool:
 
 
 def _shown(value: Any) -> str:
-    return ", ".join(value) if isinstance(value, list) else str(value or "none")
+    if isinstance(value, list):
+        return ", ".join(one or "unknown" for one in value)
+    return str(value or "none")
 
 
 # --- expression forms -------------------------------------------------------------------------------------------------
@@ -404,8 +406,9 @@ def expression_difference(stored: _Form, declared: _Form, renamed: Mapping[str, 
 def _changed_type(old: Definition, new: Definition) -> str:
     for name, types in new.types.items():
         before = old.types.get(name, "")
-        if not types_agree(before, types):
-            return f"type of {name}: {before or 'unknown'}, now {types or 'unknown'}"
+        # pytikv 0.6 stored no type for a generic alias. The table's schema refuses a real change from Any.
+        if before and not types_agree(before, types):
+            return f"type of {name}: {before}, now {types or 'unknown'}"
     return ""
 
 
