@@ -125,7 +125,7 @@ def module_and_tables(spec: str | None) -> tuple[ModuleType, list[Table[Any]]]:
     if not spec:
         raise Failure("no tables were specified", advice=_ADVICE, code=USAGE)
     name, attribute = split_spec(spec)
-    module = _import(name)
+    module = _import(name, attribute)
     found: Any = vars(module)
     if attribute:
         if not hasattr(module, attribute):
@@ -266,16 +266,17 @@ def _tables(found: Any) -> list[Table[Any]]:
     return []
 
 
-def _import(name: str) -> Any:
+def _import(name: str, attribute: str) -> Any:
     collect_at_exit()
     directory = str(Path.cwd())
     if directory not in sys.path:
         sys.path.insert(0, directory)
     try:
         module = _import_file(Path(name)) if name.endswith(".py") else importlib.import_module(name)
-        # A name of `lazy import` has no value until it is used, and it may be a table.
-        for variable in list(vars(module)):
-            getattr(module, variable, None)
+        if attribute:
+            getattr(module, attribute, None)  # a lazy import fails only now
+        else:
+            _resolve_lazy_imports(module)
     except ModuleNotFoundError as error:
         advice = _ADVICE if error.name is not None and name.startswith(error.name) else ""
         raise Failure(f"module {name} cannot be imported: {error}", advice=advice, code=USAGE) from None
@@ -284,6 +285,17 @@ def _import(name: str) -> Any:
     except Exception as error:
         raise Failure(f"module {name} cannot be imported: {type(error).__name__}: {error}", code=USAGE) from error
     return module
+
+
+def _resolve_lazy_imports(module: ModuleType) -> None:
+    """Import the names of `lazy import`, which may be tables. Skip those whose package is not installed."""
+    lazy_packages = {name.partition(".")[0] for name in getattr(sys, "lazy_modules", ())}
+    for variable in list(vars(module)):
+        try:
+            getattr(module, variable, None)
+        except ModuleNotFoundError as error:
+            if error.name not in lazy_packages:
+                raise
 
 
 def _module_name(path: Path) -> str | None:
