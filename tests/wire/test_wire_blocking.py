@@ -33,12 +33,14 @@ from pytikv.wire.http2 import frames
 from pytikv.wire.http2.headers import encode_headers
 from pytikv.wire.server import (
     CallInfo,
+    ServerConfig,
     ServerConnection,
     ServerStream,
     StreamHandler,
     Streaming,
     Unary,
 )
+from tests.support.waiting import until_async
 from tests.wire.channels import run_on
 
 
@@ -319,6 +321,26 @@ def test_keepalive_keeps_a_slow_server() -> None:
 
     with serving() as server:
         run_on("caller", server.port, body, config=ChannelConfig(keepalive=0.03, keepalive_timeout=2.0))
+
+
+@both
+def test_an_idle_channel_responds_to_the_pings_of_a_server(kind: str) -> None:
+    # Length 8, type PING, flag ACK, stream 0 (RFC 9113, section 6.7).
+    pong_header = bytes.fromhex("000008 06 01 00000000")
+    received = bytearray()
+
+    class Recording(ServerConnection):
+        def data_received(self, data: bytes) -> None:
+            received.extend(data)
+            super().data_received(data)
+
+    async def body(rt: Any, channel: ClientChannel) -> None:
+        await until_async(lambda: pong_header in received, rt=rt)
+        assert channel.usable
+
+    config = ServerConfig(keepalive=0.01, keepalive_timeout=100)
+    with serving(lambda rt: Recording(rt, ROUTES, config)) as server:
+        run_on(kind, server.port, body)
 
 
 # --- what the peer speaks ---------------------------------------------------------------------------------------------
