@@ -252,7 +252,7 @@ def test_the_end_of_a_day_is_neither_its_beginning_nor_the_next_date():
     for text in ("24:00", "T2400", "24:00:00"):
         with pytest.raises(ValueError, match="before 24:00"):
             read_time(text)
-    for text in ("2026-12-31 24:00", "2026-12-31\xa024:00", "2026-W01-1t24:00:00", "20261231240000"):
+    for text in ("2026-12-31 24:00", "2026-12-31\xa024:00", "2026-W01-1t24:00:00", "2026-W01T24:00", "20261231240000"):
         with pytest.raises(ValueError, match="it has a time"):
             read_date(text)
     assert read_date("2026-12-24 00:00") == datetime.date(2026, 12, 24)

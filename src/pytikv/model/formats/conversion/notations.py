@@ -186,7 +186,7 @@ _NAMED_DATE: Final = re.compile(
 )
 _TIME: Final = re.compile(r"(\d{1,2}):(\d\d)(?::(\d\d)(?:\.(\d{1,6}))?)?\s*([AaPp][Mm])?(Z|[+-]\d\d(?::?\d\d)?)?")
 _FRACTION_WITHOUT_SECONDS: Final = re.compile(r"[T ]\d\d(?::?\d\d)?[.,]\d")
-_END_OF_DAY: Final = re.compile(r"\d{4}-?(?:\d\d-?\d\d|W\d\d-?\d)\D?24")
+_END_OF_DAY: Final = re.compile(r"\d{4}-?(?:\d\d-?\d\d|W\d\d(?:-?\d)?)\D?24")
 _DAY_WITH_OFFSET: Final = re.compile(r"-\d\d-\d\d[+-](?!00:00)\d\d:\d\d$", re.MULTILINE)
 _DATE_FORMS: Final = "write a date as 2026-03-25, 20260325, 25.03.2026 or 25/03/2026"
 WHICH_ORDER: Final = "day and month may be in either order: pass date_format='DD/MM/YYYY' or 'MM/DD/YYYY'"
