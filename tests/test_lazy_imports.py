@@ -1,9 +1,14 @@
-"""`--tables` finds the tables that a module imports with `lazy`."""
+"""`--tables` and the workers of a job see through `lazy import`, and need no package that only an unused name has."""
 
 import subprocess
 import sys
 
 import pytest
+
+pytestmark = [
+    pytest.mark.process,
+    pytest.mark.skipif(sys.version_info < (3, 15), reason="`lazy import` needs Python 3.15"),
+]
 
 TABLE = """
 import dataclasses
@@ -22,8 +27,6 @@ except Failure as error:
 CANNOT_IMPORT = "module tables cannot be imported: No module named 'absent'"
 
 
-@pytest.mark.process
-@pytest.mark.skipif(sys.version_info < (3, 15), reason="`lazy import` needs Python 3.15")
 @pytest.mark.parametrize(
     ("imports", "spec", "expected"),
     [
@@ -45,3 +48,55 @@ def test_lazy_imports_are_resolved_if_they_may_be_tables(tmp_path, imports, spec
     (tmp_path / "tables.py").write_text(imports + TABLE.format("users"))
     printed = subprocess.check_output([sys.executable, "-c", LIST_TABLES, spec], cwd=tmp_path, text=True, timeout=60)
     assert printed.strip() == expected
+
+
+APP = """
+{imports}
+import dataclasses
+from pytikv.model import Table
+@dataclasses.dataclass
+class Row:
+    id: int
+    n: int
+    @property
+    def frame(self) -> Frame: ...
+rows = Table("row", Row, key="id")
+def convert(row): return {{"n": {call}(row.n)}}
+"""
+BACKFILL = """
+import logging, multiprocessing, site, sys, pytikv
+from concurrent.futures import ProcessPoolExecutor
+logging.basicConfig(stream=sys.stdout)
+spawn = multiprocessing.get_context("spawn")
+with pytikv.connect(sys.argv[1]) as db, ProcessPoolExecutor(1, spawn, site.addsitedir, ["worker"]) as pool:
+    # The worker copies the path, so it starts before the caller's folder is added.
+    pool.submit(int).result()
+    site.addsitedir("caller")
+    import app
+    app.rows.c.frame
+    app.rows.put(db, app.Row(1, 1))
+    if sys.argv[2] == "True":
+        app.convert(app.Row(1, 1))
+    try:
+        app.rows.select().backfill(db, app.convert, executor=pool)
+    except pytikv.InvalidArgument as error:
+        print(str(error).partition(",")[0])
+    print(app.rows.get(db, 1).n)
+"""
+
+
+@pytest.mark.parametrize(
+    ("imports", "call"), [("lazy from rates import scaled", "scaled"), ("lazy import rates", "rates.scaled")]
+)
+@pytest.mark.parametrize(
+    ("factor", "is_used_before", "expected"),
+    [(100, True, "100"), (2, False, "a worker has another version of module rates than the caller\n1")],
+)
+def test_a_worker_compares_lazily_imported_code(new_place, tmp_path, imports, call, factor, is_used_before, expected):
+    for process, own_factor in ("caller", 100), ("worker", factor):
+        (tmp_path / process).mkdir()
+        app = APP.format(imports=f"{imports}; lazy from absent import Frame", call=call)
+        (tmp_path / process / "app.py").write_text(app)
+        (tmp_path / process / "rates.py").write_text(f"def scaled(n): return n * {own_factor}")
+    command = [sys.executable, "-c", BACKFILL, new_place("served").url, str(is_used_before)]
+    assert subprocess.check_output(command, cwd=tmp_path, text=True, timeout=100).strip() == expected

@@ -7,6 +7,7 @@ that any reached code names. Code that finds names by text, as `globals()` and `
 from __future__ import annotations
 
 import _thread
+import contextlib
 import copyreg
 import dis
 import enum
@@ -28,6 +29,8 @@ _LOADS: Final = frozenset({"LOAD_GLOBAL", "LOAD_NAME", "LOAD_FROM_DICT_OR_GLOBAL
 _FIND_GLOBALS: Final = frozenset({"globals", "eval", "exec", "modules"})
 _FIND_ATTRIBUTES: Final = frozenset({"getattr", "vars", "__dict__", "attrgetter", "methodcaller", "getmembers"})
 _FIND_MODULES: Final = frozenset({"import_module", "__import__", "modules"})
+_LAZY_IMPORT: Final = getattr(types, "LazyImportType", None)
+"""The class of an unresolved `lazy import`, from Python 3.15 on."""
 
 
 class GlobalName(NamedTuple):
@@ -41,8 +44,13 @@ class GlobalName(NamedTuple):
 
     @property
     def value(self) -> object:
-        """Its value in this process, or NotImplemented if it has none."""
-        return namespace_of(self.module).get(self.name, NotImplemented)
+        """Its value in this process, or NotImplemented if it has none. A `lazy import` is resolved if possible."""
+        found = namespace_of(self.module).get(self.name, NotImplemented)
+        if type(found) is _LAZY_IMPORT:
+            # The code may use the name only in a branch that never runs here.
+            with contextlib.suppress(Exception):
+                return found.resolve()
+        return found
 
 
 class UsedGlobals:
@@ -288,8 +296,8 @@ def _is_immutable(kind: type) -> bool:
 def _annotations_of(cls: type) -> dict[str, object]:
     try:
         annotations = inspect.get_annotations(cls)
-    except NameError:
-        # They may have names that only type checkers import.
+    except ImportError, NameError:
+        # They may have names that only type checkers import, or lazy imports of missing packages.
         return {}
     return {name: _type_outline(hint, cls.__module__) for name, hint in annotations.items()}
 
@@ -297,7 +305,7 @@ def _annotations_of(cls: type) -> dict[str, object]:
 def _type_outline(hint: object, module: str) -> object:
     """Return the classes and texts in a type. Its other parts may keep caches."""
     if isinstance(hint, str):
-        named = map(namespace_of(module).get, re.findall(r"\w+", hint))
+        named = [GlobalName(module, word).value for word in re.findall(r"\w+", hint)]
         return (hint, *(one for one in named if issubclass(type(one), type)))
     if isinstance(hint, (type, *_SCALARS)):
         return hint

@@ -124,8 +124,8 @@ def property_of(cls: type, name: Any) -> tuple[Field, Callable[[Any], Any]] | No
         return None
     try:
         hint = typing.get_type_hints(found.fget, include_extras=True).get("return", Any)
-    except NameError, TypeError:
-        # The hint has a name that only type checkers import.
+    except ImportError, NameError, TypeError:
+        # The hint has a name that only type checkers import, or a lazy import of a missing package.
         hint = Any
     return Field(name, hint, classes_of(hint)), found.fget
 
