@@ -1,5 +1,6 @@
 """`--tables` and the workers of a job see through `lazy import`, and need no package that only an unused name has."""
 
+import re
 import subprocess
 import sys
 
@@ -28,26 +29,29 @@ CANNOT_IMPORT = "module tables cannot be imported: No module named 'absent'"
 
 
 @pytest.mark.parametrize(
-    ("imports", "spec", "expected"),
+    ("imports", "spec", "expected", "left_out"),
     [
-        ("lazy from sales import orders", "tables", "orders users"),
-        ("lazy from sales import orders", "tables:orders", "orders"),
+        ("lazy from sales import orders", "tables", "orders users", []),
+        ("lazy from sales import orders", "tables:orders", "orders", []),
         (
-            "lazy import absent.part; lazy from absent import Frame; lazy from sales import orders",
+            "lazy import broken; lazy from os import gone; lazy from sales import orders",
             "tables",
             "orders users",
+            ["broken", "gone"],
         ),
-        ("lazy from absent import orders", "tables:orders", CANNOT_IMPORT),
-        ("lazy from broken import orders", "tables", CANNOT_IMPORT),
-        ("lazy from broken import orders", "tables:users", "users"),
+        ("lazy from google.absent import Frame", "tables", "users", ["Frame"]),
+        ("lazy from broken import orders", "tables:orders", CANNOT_IMPORT, []),
+        ("lazy from broken import orders", "tables:users", "users", []),
     ],
 )
-def test_lazy_imports_are_resolved_if_they_may_be_tables(tmp_path, imports, spec, expected):
+def test_lazy_imports_are_resolved_if_they_may_be_tables(tmp_path, imports, spec, expected, left_out):
     (tmp_path / "sales.py").write_text(TABLE.format("orders"))
     (tmp_path / "broken.py").write_text("import absent" + TABLE.format("orders"))
     (tmp_path / "tables.py").write_text(imports + TABLE.format("users"))
-    printed = subprocess.check_output([sys.executable, "-c", LIST_TABLES, spec], cwd=tmp_path, text=True, timeout=60)
-    assert printed.strip() == expected
+    command = [sys.executable, "-c", LIST_TABLES, spec]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=True)
+    assert done.stdout.strip() == expected
+    assert re.findall(r"tables\.(\w+) is left out", done.stderr) == left_out
 
 
 APP = """

@@ -288,14 +288,16 @@ def _import(name: str, attribute: str) -> Any:
 
 
 def _resolve_lazy_imports(module: ModuleType) -> None:
-    """Import the names of `lazy import`, which may be tables. Skip those whose package is not installed."""
-    lazy_packages = {name.partition(".")[0] for name in getattr(sys, "lazy_modules", ())}
+    """Import the names of `lazy import`, which may be tables. Standard error says which ones fail."""
     for variable in list(vars(module)):
         try:
             getattr(module, variable, None)
-        except ModuleNotFoundError as error:
-            if error.name not in lazy_packages:
-                raise
+        except ImportError as error:
+            # The program itself runs without this name, which often belongs to an optional package.
+            output.note(
+                f"{module.__name__}.{variable} is left out, because it cannot be imported: {error}. "
+                "--tables MODULE:VARIABLE resolves no other lazy imports"
+            )
 
 
 def _module_name(path: Path) -> str | None:
