@@ -7,6 +7,7 @@ import contextlib
 import dataclasses
 import tempfile
 import warnings
+import weakref
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from unittest import mock
@@ -14,6 +15,7 @@ from unittest import mock
 from pytikv import AsyncTransactionClient
 from pytikv.codec.tuples import encode
 from pytikv.model import Migrations
+from pytikv.model.storage import registry
 from tests.application import limits
 from tests.application.client import CONFLICTS, Client, Runtime
 from tests.application.interruptions import expecting
@@ -118,7 +120,9 @@ class Application:
     @contextlib.contextmanager
     def deployed(self) -> Iterator[None]:
         """Set the limits and declare the tables. Clients work only inside this block."""
-        with limits.applied(self.limits), tempfile.TemporaryDirectory() as folder:
+        # msgspec's caches can keep an earlier run's tables alive, and other kinds of this seed use the same names.
+        own_registry = mock.patch.object(registry, "_registered", weakref.WeakValueDictionary())
+        with limits.applied(self.limits), own_registry, tempfile.TemporaryDirectory() as folder:
             self._folder = Path(folder)
             self.repository = Repository(self.releases, self._folder, self._prefix, self._common_fields, self.seed)
             self._program = self._old_program = Program(self._declarations(with_new_indexes=False), self._prefix)
