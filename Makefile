@@ -92,11 +92,11 @@ tools: ## Install Prometheus, valgrind, Chromium and protoc from Debian, which s
 	  apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $$missing >/dev/null; \
 	else echo "not installed:$$missing; tests and benchmarks that need them are skipped"; fi
 
-# uWSGI embeds Python, and the builds of Debian and conda-forge embed older ones.
+# uWSGI embeds Python, and the builds of Debian and conda-forge embed older ones. Optimizing it would only slow its build.
 uwsgi: ## Compile uWSGI, which the tests of its forks need; without a C compiler, only name it
 	@if [ -x .cache/uwsgi/bin/uwsgi ]; then :; \
 	elif command -v cc >/dev/null 2>&1; then \
-	  $(PYTHON) -m venv .cache/uwsgi && .cache/uwsgi/bin/pip install --quiet --disable-pip-version-check uwsgi==2.0.31; \
+	  $(PYTHON) -m venv .cache/uwsgi && CFLAGS=-O0 .cache/uwsgi/bin/pip install --quiet --disable-pip-version-check uwsgi==2.0.31; \
 	else echo "not installed: cc; the tests of uWSGI are skipped"; fi
 
 peers: $(HAS)-interop ## Install the other Python clients and compile client-go, which some long tests need
