@@ -1,7 +1,7 @@
 """Check the last commit as a user gets it: from its wheel and from its git URL, each in a new environment.
 
 `pytikv --version` must print the version of the source, and the README's Python examples must run with the extras that
-the README installs first.
+the README installs first. Then the tutorial's commands must print what it shows, with the extras that it asks for.
 
     python tools/check_release.py
 """
@@ -15,6 +15,16 @@ import tempfile
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
+TUTORIAL_EXTRAS = "[model,server,cli]"
+# The module `examples` needs only the standard library, so it runs in the new environment.
+TUTORIAL = f"""
+import pathlib, sys, tempfile
+from pytikv.testing import ServerProcess
+sys.path.append({str(ROOT / "tests" / "project" / "docs")!r})
+from examples import check_console_examples
+with ServerProcess(None, api_version="2") as server, tempfile.TemporaryDirectory() as folder:
+    check_console_examples(pathlib.Path({str(ROOT / "docs" / "tutorial.md")!r}), server.url, pathlib.Path(folder))
+"""
 
 
 def run(*command: str | Path, folder: Path = ROOT) -> str:
@@ -37,7 +47,9 @@ def check(programs: Path, source: str) -> None:
         sys.exit(f"{source} calls itself {printed!r}, not {version}")
     examples = re.findall(r"^```python\n(.*?)^```", readme, re.MULTILINE | re.DOTALL)
     run(programs / "python", "-c", "\n".join(examples), folder=programs)
-    print(f"{source}: {printed}, and {len(examples)} examples run")
+    run(programs / "pip", "install", "--quiet", f"pytikv{TUTORIAL_EXTRAS} @ {source}")
+    run(programs / "python", "-c", TUTORIAL, folder=programs)
+    print(f"{source}: {printed}; {len(examples)} examples and the tutorial run")
 
 
 def main() -> None:
