@@ -25,33 +25,29 @@ try:
 except Failure as error:
     print(error)
 """
-CANNOT_IMPORT = "module tables cannot be imported: No module named 'absent'"
+CANNOT_IMPORT = "cannot be imported: No module named 'absent'"
 
 
 @pytest.mark.parametrize(
-    ("imports", "spec", "expected", "left_out"),
+    ("imports", "spec", "expected", "ignored"),
     [
         ("lazy from sales import orders", "tables", "orders users", []),
         ("lazy from sales import orders", "tables:orders", "orders", []),
-        (
-            "lazy import broken; lazy from os import gone; lazy from sales import orders",
-            "tables",
-            "orders users",
-            ["broken", "gone"],
-        ),
+        ("lazy import absent.part as part; lazy from sales import orders", "tables", "orders users", ["part"]),
         ("lazy from google.absent import Frame", "tables", "users", ["Frame"]),
-        ("lazy from broken import orders", "tables:orders", CANNOT_IMPORT, []),
+        ("lazy import absent; lazy from broken import orders", "tables", f"tables.orders {CANNOT_IMPORT}", ["absent"]),
+        ("lazy from broken import orders", "tables:orders", f"module tables {CANNOT_IMPORT}", []),
         ("lazy from broken import orders", "tables:users", "users", []),
     ],
 )
-def test_lazy_imports_are_resolved_if_they_may_be_tables(tmp_path, imports, spec, expected, left_out):
+def test_lazy_imports_are_resolved_if_they_may_be_tables(tmp_path, imports, spec, expected, ignored):
     (tmp_path / "sales.py").write_text(TABLE.format("orders"))
     (tmp_path / "broken.py").write_text("import absent" + TABLE.format("orders"))
     (tmp_path / "tables.py").write_text(imports + TABLE.format("users"))
     command = [sys.executable, "-c", LIST_TABLES, spec]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=True)
     assert done.stdout.strip() == expected
-    assert re.findall(r"tables\.(\w+) is left out", done.stderr) == left_out
+    assert re.findall(r"tables\.(\w+) is ignored", done.stderr) == ignored
 
 
 APP = """

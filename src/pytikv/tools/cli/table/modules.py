@@ -282,22 +282,34 @@ def _import(name: str, attribute: str) -> Any:
         raise Failure(f"module {name} cannot be imported: {error}", advice=advice, code=USAGE) from None
     except FileNotFoundError:
         raise Failure(f"the file {name} does not exist", advice=_ADVICE, code=USAGE) from None
+    except Failure:
+        raise
     except Exception as error:
         raise Failure(f"module {name} cannot be imported: {type(error).__name__}: {error}", code=USAGE) from error
     return module
 
 
 def _resolve_lazy_imports(module: ModuleType) -> None:
-    """Import the names of `lazy import`, which may be tables. Standard error says which ones fail."""
-    for variable in list(vars(module)):
+    """Import the names of `lazy import`, which may be tables. Skip those of packages that are not installed.
+
+    Raises Failure for any other error, because a command must not act on an incomplete list of tables.
+    """
+    for variable, value in list(vars(module).items()):
         try:
             getattr(module, variable, None)
         except ImportError as error:
-            # The program itself runs without this name, which often belongs to an optional package.
-            output.note(
-                f"{module.__name__}.{variable} is left out, because it cannot be imported: {error}. "
-                "--tables MODULE:VARIABLE resolves no other lazy imports"
-            )
+            name = f"{module.__name__}.{variable}"
+            if not _is_uninstalled(value, error):
+                advice = "if it is no table, put the tables into a list and pass --tables MODULE:VARIABLE"
+                raise Failure(f"{name} cannot be imported: {error}", advice=advice, code=USAGE) from None
+            output.warn(f"{name} is ignored, because the package {error.name} is not installed")
+
+
+def _is_uninstalled(lazy_import: object, error: ImportError) -> bool:
+    """Return whether `error` says that the imported module itself is missing, and not one that it needs."""
+    # Only the repr has the imported name, as in <lazy_import 'pandas.DataFrame'>.
+    imported = repr(lazy_import).removeprefix("<lazy_import '").removesuffix("'>")
+    return isinstance(error, ModuleNotFoundError) and f"{imported}.".startswith(f"{error.name}.")
 
 
 def _module_name(path: Path) -> str | None:
