@@ -1,6 +1,5 @@
-"""`--tables` and the workers of a job see through `lazy import`, and need no package that only an unused name has."""
+"""`--tables` and the workers of a job see through `lazy import`."""
 
-import re
 import subprocess
 import sys
 
@@ -29,25 +28,23 @@ CANNOT_IMPORT = "cannot be imported: No module named 'absent'"
 
 
 @pytest.mark.parametrize(
-    ("imports", "spec", "expected", "ignored"),
+    ("imports", "spec", "expected"),
     [
-        ("lazy from sales import orders", "tables", "orders users", []),
-        ("lazy from sales import orders", "tables:orders", "orders", []),
-        ("lazy import absent.part as part; lazy from sales import orders", "tables", "orders users", ["part"]),
-        ("lazy from google.absent import Frame", "tables", "users", ["Frame"]),
-        ("lazy import absent; lazy from broken import orders", "tables", f"tables.orders {CANNOT_IMPORT}", ["absent"]),
-        ("lazy from broken import orders", "tables:orders", f"module tables {CANNOT_IMPORT}", []),
-        ("lazy from broken import orders", "tables:users", "users", []),
+        ("lazy from sales import orders", "tables", "orders users"),
+        ("lazy from sales import orders", "tables:orders", "orders"),
+        ("lazy import absent as short, broken; lazy from sales import orders", "tables", "orders users"),
+        ("lazy from absent import orders", "tables", f"tables.orders {CANNOT_IMPORT}"),
+        ("lazy from broken import orders", "tables", f"tables.orders {CANNOT_IMPORT}"),
+        ("lazy from broken import orders", "tables:orders", f"module tables {CANNOT_IMPORT}"),
+        ("lazy from broken import orders", "tables:users", "users"),
     ],
 )
-def test_lazy_imports_are_resolved_if_they_may_be_tables(tmp_path, imports, spec, expected, ignored):
+def test_lazy_imports_are_resolved_if_they_may_be_tables(tmp_path, imports, spec, expected):
     (tmp_path / "sales.py").write_text(TABLE.format("orders"))
     (tmp_path / "broken.py").write_text("import absent" + TABLE.format("orders"))
     (tmp_path / "tables.py").write_text(imports + TABLE.format("users"))
-    command = [sys.executable, "-c", LIST_TABLES, spec]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=True)
-    assert done.stdout.strip() == expected
-    assert re.findall(r"tables\.(\w+) is ignored", done.stderr) == ignored
+    printed = subprocess.check_output([sys.executable, "-c", LIST_TABLES, spec], cwd=tmp_path, text=True, timeout=60)
+    assert printed.strip() == expected
 
 
 APP = """

@@ -14,6 +14,7 @@ import functools
 import importlib
 import importlib.util
 import sys
+import types
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from types import ModuleType
@@ -290,26 +291,18 @@ def _import(name: str, attribute: str) -> Any:
 
 
 def _resolve_lazy_imports(module: ModuleType) -> None:
-    """Import the names of `lazy import`, which may be tables. Skip those of packages that are not installed.
-
-    Raises Failure for any other error, because a command must not act on an incomplete list of tables.
-    """
+    """Import the lazy names that may be tables. Raises Failure, so that no command acts on an incomplete list."""
+    lazy_import = getattr(types, "LazyImportType", None)
     for variable, value in list(vars(module).items()):
+        # Only the repr has the imported name, as in <lazy_import 'sales.orders'>. One without a dot is a module.
+        if type(value) is not lazy_import or "." not in repr(value):
+            continue
         try:
-            getattr(module, variable, None)
+            getattr(module, variable)
         except ImportError as error:
-            name = f"{module.__name__}.{variable}"
-            if not _is_uninstalled(value, error):
-                advice = "if it is no table, put the tables into a list and pass --tables MODULE:VARIABLE"
-                raise Failure(f"{name} cannot be imported: {error}", advice=advice, code=USAGE) from None
-            output.warn(f"{name} is ignored, because the package {error.name} is not installed")
-
-
-def _is_uninstalled(lazy_import: object, error: ImportError) -> bool:
-    """Return whether `error` says that the imported module itself is missing, and not one that it needs."""
-    # Only the repr has the imported name, as in <lazy_import 'pandas.DataFrame'>.
-    imported = repr(lazy_import).removeprefix("<lazy_import '").removesuffix("'>")
-    return isinstance(error, ModuleNotFoundError) and f"{imported}.".startswith(f"{error.name}.")
+            advice = "if it is no table, put the tables into a list and pass --tables MODULE:VARIABLE"
+            problem = f"{module.__name__}.{variable} cannot be imported: {error}"
+            raise Failure(problem, advice=advice, code=USAGE) from None
 
 
 def _module_name(path: Path) -> str | None:
