@@ -57,7 +57,7 @@ class Row:
     n: int
     @property
     def frame(self) -> Frame: ...
-rows = Table("row", Row, key="id")
+counts = Table("row", Row, key="id")
 def convert(row): return {{"n": {call}(row.n)}}
 """
 BACKFILL = """
@@ -70,15 +70,15 @@ with pytikv.connect(sys.argv[1]) as db, ProcessPoolExecutor(1, spawn, site.addsi
     pool.submit(int).result()
     site.addsitedir("caller")
     import app
-    app.rows.c.frame
-    app.rows.put(db, app.Row(1, 1))
+    app.counts.c.frame
+    app.counts.put(db, app.Row(1, 1))
     if sys.argv[2] == "True":
         app.convert(app.Row(1, 1))
     try:
-        app.rows.select().backfill(db, app.convert, executor=pool)
+        app.counts.select().backfill(db, app.convert, executor=pool)
     except pytikv.InvalidArgument as error:
         print(str(error).partition(",")[0])
-    print(app.rows.get(db, 1).n)
+    print(app.counts.get(db, 1).n)
 """
 
 
