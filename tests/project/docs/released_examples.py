@@ -22,7 +22,7 @@ PAGES = [page for page in files_of(COMMIT, "README.md", "docs") if page.name.end
 CHANGED_OUTPUT = set()
 """Pairs of a version and a page that prints something else now, such as a reworded error. It must still run."""
 
-BREAKS = {("0.6.1", "docs/howto/analyse-tables.md", "python"): "TokenizationError"}
+BREAKS = {}
 """The pages whose examples fail through a deliberate break, which the changelog must name.
 
 A key is a version, a page and the language of its blocks. Its value is the removed name or changed option, which the
