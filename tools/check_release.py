@@ -1,7 +1,7 @@
 """Check the last commit as a user gets it: from its wheel and from its git URL, each in a new environment.
 
 `pytikv --version` must print the version of the source, and the README's Python examples must run with the extras that
-the README installs first. Then the tutorial's commands must print what it shows, with the extras that it asks for.
+the README installs first. Then the tutorial's examples must print what it shows, with the extras that it asks for.
 
     python tools/check_release.py
 """
@@ -21,9 +21,10 @@ TUTORIAL = f"""
 import pathlib, sys, tempfile
 from pytikv.testing import ServerProcess
 sys.path.append({str(ROOT / "tests" / "project" / "docs")!r})
-from examples import check_console_examples
-with ServerProcess(None, api_version="2") as server, tempfile.TemporaryDirectory() as folder:
-    check_console_examples(pathlib.Path({str(ROOT / "docs" / "tutorial.md")!r}), server.url, pathlib.Path(folder))
+from examples import check_console_examples, check_python_examples
+for check in (check_console_examples, check_python_examples):
+    with ServerProcess(None, api_version="2") as server, tempfile.TemporaryDirectory() as folder:
+        check(pathlib.Path({str(ROOT / "docs" / "tutorial.md")!r}), server.url, pathlib.Path(folder))
 """
 
 
