@@ -237,7 +237,7 @@ WRITES: dict[str, list[Write]] = {
         Write(lambda kv: kv.compare_and_swap(b"a", b"old", b"new")),
         Write(lambda kv: kv.compare_and_swap(b"a", b"old", None)),
     ],
-    "RawClient.put_if_absent": [Write(lambda kv: kv.put_if_absent(b"b", b"new"))],
+    "RawClient.add": [Write(lambda kv: kv.add(b"b", b"new"))],
     "RawClient.increment": [Write(lambda kv: kv.increment(b"b"), lambda kv: kv.put(b"b", b"7", ttl=100))],
     "RawClient.expire": [Write(lambda kv: kv.expire(b"a", 1))],
     "RawClient.batch_put": [Write(lambda kv: kv.batch_put(dict.fromkeys(KEYS, b"new")))],

@@ -371,7 +371,7 @@ def test_a_write_that_the_disk_does_not_confirm_is_undetermined(tmp_path) -> Non
         lambda kv: kv.delete_prefix("a"),
         lambda kv: kv.compare_and_swap("k", None, b"v"),
         lambda kv: kv.compare_and_swap(b"k", "x", b"v"),
-        lambda kv: kv.put_if_absent(b"k", 1),
+        lambda kv: kv.add(b"k", 1),
         lambda kv: kv.checksum(1, 2),
         lambda kv: kv.coprocessor(1, "x", [], b""),
     ],

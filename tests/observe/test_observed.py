@@ -27,7 +27,7 @@ RAW = [
     (lambda c: c.batch_get([b"a", b"b"]), "raw_batch_get"),
     (lambda c: c.batch_delete([b"a", b"b"]), "raw_batch_delete"),
     (lambda c: c.get_ttl(b"k"), "raw_get_ttl"),
-    (lambda c: c.put_if_absent(b"k", b"v"), "raw_compare_and_swap"),
+    (lambda c: c.add(b"k", b"v"), "raw_compare_and_swap"),
     (lambda c: c.delete_range(b"a", b"b"), "raw_delete_range"),
     (lambda c: c.checksum(), "raw_checksum"),
 ]

@@ -246,7 +246,7 @@ CALLS: dict[str, Use] = dict(
         *(raw(name, b"z") for name in ("delete", "delete_prefix")),
         *(raw(name) for name in ("checksum", "region_ranges", "ping")),
         raw("put", b"a", b"1"),
-        raw("put_if_absent", b"a", b"1"),
+        raw("add", b"a", b"1"),
         raw("compare_and_swap", b"a", b"1", b"1", pytikv.KEEP),
         raw("increment", b"n", ttl=1000),
         raw("expire", b"n", 1000),

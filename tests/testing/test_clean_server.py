@@ -50,7 +50,7 @@ def crash(server):
 @pytest.mark.parametrize("fault", ["pause", "kill", "stop", "crash", "resume"])
 def test_leaves_a_fault(clean_tikv_server, fault):
     with clean_tikv_server.client() as client:
-        assert client.put_if_absent(b"k", b"v") is None
+        assert client.add(b"k", b"v") is True
     crash(clean_tikv_server) if fault == "crash" else getattr(clean_tikv_server, fault)()
 
 def test_the_guard_comes_last(tikv_db, pytikv_leak_guard):

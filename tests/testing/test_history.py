@@ -34,6 +34,10 @@ def test_responses_are_recorded() -> None:
     absent = history.invoke(0, Kind.PUT_IF_ABSENT, b"k", value=b"v")
     history.call_blocking(absent, lambda: None)
     assert (absent.read, absent.swapped) == (None, True)
+    for has_written in (True, False):
+        added = history.invoke(0, Kind.PUT_IF_ABSENT, b"k", value=b"v")
+        history.call_blocking(added, lambda result=has_written: result)
+        assert (added.read, added.swapped) == (None, has_written)
     get = history.invoke(0, Kind.GET, b"k")
     assert history.call_blocking(get, lambda: b"v") == b"v"
     assert get.read == b"v"

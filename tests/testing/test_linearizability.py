@@ -71,6 +71,10 @@ GOOD = {
         op(1, "cas", 2, None, expected=b"a", value=b"b"),
         op(2, "get", 3, 4, read=b"b"),
     ],
+    "add is refused because of a write whose response was lost": [
+        op(0, "put", 1, None, value=b"a"),
+        op(1, "put_if_absent", 2, 3, value=b"b", swapped=False),
+    ],
     "put_if_absent, one wins": [
         op(0, "put_if_absent", 1, 4, value=b"a", read=b"b", swapped=False),
         op(1, "put_if_absent", 2, 3, value=b"b", read=None, swapped=True),
@@ -119,6 +123,7 @@ BAD = {
         op(1, "get", 12, 13, read=b"b"),
     ],
     "effect before the invocation": [op(1, "get", 1, 2, read=b"b"), op(0, "put", 3, None, value=b"b")],
+    "add is refused although the key is missing": [op(0, "put_if_absent", 1, 2, value=b"a", swapped=False)],
     "two winners of put_if_absent": [
         op(0, "put_if_absent", 1, 4, value=b"a", read=None, swapped=True),
         op(1, "put_if_absent", 2, 3, value=b"b", read=None, swapped=True),

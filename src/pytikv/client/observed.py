@@ -4,7 +4,7 @@
 restores them when the last sink is removed. There are three ways:
 
 * *Raw operations*: `client.raw.observed.ObservedRaw` replaces the view's backend and records each of its calls. So
-  `exists` appears as a `raw_scan` of one key, and `put_if_absent` as `raw_compare_and_swap`. A scan is one call for
+  `exists` appears as a `raw_scan` of one key, and `add` as `raw_compare_and_swap`. A scan is one call for
   each page that its caller gets (`ObservedPages`), however many requests the page takes.
 * *Transactions and snapshots* (`client.txn.observed`): the client makes subclasses that record. Those that began before
   the first sink are not recorded.

@@ -178,8 +178,8 @@ class ClientConfig(kinds.Checked):
 
     atomic: bool = field(default=True, metadata=kinds.kind(kinds.boolean, view="raw"))
     """Whether the store runs the raw writes to a key one after another (TiKV's `for_cas`). False is faster, but unsafe
-    for keys that any client updates by compare-and-swap: `compare_and_swap`, `put_if_absent`, `increment` or `expire`
-    can then undo a concurrent `put` or `delete` of the same key, and neither call raises an error."""
+    for keys that any client updates by compare-and-swap: `compare_and_swap`, `add`, `increment` or `expire` can then
+    undo a concurrent `put` or `delete` of the same key, and neither call raises an error."""
 
     max_key_size: int = field(default=MAX_KEY_SIZE, metadata=kinds.kind(kinds.integer(16, 8 << 20), view="raw"))
     """Size in bytes of the longest raw key that the client writes. With API v2, four of these bytes are the prefix of

@@ -35,6 +35,7 @@ class Kind(enum.Enum):
     DELETE = "delete"
     CAS = "cas"
     PUT_IF_ABSENT = "put_if_absent"
+    """Its result is a bool, as of `RawClient.add`, or else the existing value: None if it has written."""
 
 
 class Status(enum.Enum):
@@ -172,7 +173,10 @@ class History:
         elif operation.kind is Kind.CAS:
             self.ok(operation, result.previous, swapped=result.swapped)
         elif operation.kind is Kind.PUT_IF_ABSENT:
-            self.ok(operation, result, swapped=result is None)
+            if isinstance(result, bool):
+                self.ok(operation, swapped=result)
+            else:
+                self.ok(operation, result, swapped=result is None)
         else:
             self.ok(operation)
 

@@ -121,13 +121,19 @@ def _relevant(operations: list[Operation]) -> list[Operation]:
     """Omit what cannot affect the result: failed operations, reads without a response, writes that nobody saw."""
     seen = {op.expected for op in operations if op.kind is Kind.CAS}
     seen |= {op.read for op in operations if op.status is Status.OK and op.kind not in (Kind.PUT, Kind.DELETE)}
+    may_see_any = any(map(_saw_some_value, operations))
 
     def matters(op: Operation) -> bool:
         if op.status is Status.UNDETERMINED:
-            return op.kind is not Kind.GET and _writes(op) in seen
+            return op.kind is not Kind.GET and (may_see_any or _writes(op) in seen)
         return op.status is Status.OK
 
     return [op for op in operations if matters(op)]
+
+
+def _saw_some_value(op: Operation) -> bool:
+    """Return True for a refused `add`, which shows that the key existed but not its value."""
+    return op.kind is Kind.PUT_IF_ABSENT and op.status is Status.OK and not op.swapped and op.read is None
 
 
 def _writes(op: Operation) -> bytes | None:
@@ -142,7 +148,7 @@ def _step(op: Operation, value: bytes | None) -> tuple[bool, bytes | None]:
     if op.kind is Kind.PUT or op.kind is Kind.DELETE:
         return True, _writes(op)
     swaps = value == op.expected if op.kind is Kind.CAS else value is None
-    fits = not known or (op.swapped == swaps and op.read == value)
+    fits = not known or (op.swapped == swaps and (op.read == value or _saw_some_value(op)))
     return fits, op.value if swaps else value
 
 

@@ -20,7 +20,7 @@ WRITES = [
     lambda kv, key: kv.batch_put({key: b"1"}),
     lambda kv, key: kv.batch_put([(key, b"1", None)]),
     lambda kv, key: kv.compare_and_swap(key, None, b"1"),
-    lambda kv, key: kv.put_if_absent(key, b"1"),
+    lambda kv, key: kv.add(key, b"1"),
     lambda kv, key: kv.increment(key),
 ]
 

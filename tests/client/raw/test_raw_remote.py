@@ -255,8 +255,8 @@ def test_swaps(cluster) -> None:
     assert kv.compare_and_swap(b"k", b"0", b"2") == (False, b"1")
     assert kv.compare_and_swap(b"k", b"1", b"") == (True, b"1")
     assert kv.compare_and_swap(b"k", b"", None) == (True, b"")
-    assert kv.put_if_absent(b"k", b"2") is None
-    assert kv.put_if_absent(b"k", b"3") == b"2"
+    assert kv.add(b"k", b"2") is True
+    assert kv.add(b"k", b"3") is False
 
 
 @pytest.mark.parametrize("version", ["9.0.0-beta.2", "10.1.0"])
@@ -306,7 +306,7 @@ WRITES = {
     "delete": lambda kv: kv.delete(b"k"),
     "batch_put": lambda kv: kv.batch_put({b"a": b"1", b"b": b"2"}),
     "batch_delete": lambda kv: kv.batch_delete([b"a", b"b"]),
-    "put_if_absent": lambda kv: kv.put_if_absent(b"k", b"v"),
+    "add": lambda kv: kv.add(b"k", b"v"),
 }
 
 

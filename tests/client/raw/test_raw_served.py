@@ -281,7 +281,7 @@ def test_a_lost_response_is_undetermined(proxied, fault) -> None:
         lambda seconds: kv.with_options(rpc_timeout=seconds).delete(b"k"),
         lambda seconds: kv.with_options(rpc_timeout=seconds).batch_put({b"k": b"v"}),
         lambda seconds: kv.with_options(timeout=seconds).compare_and_swap(b"k", None, b"v"),
-        lambda seconds: kv.with_options(timeout=seconds).put_if_absent(b"k", b"v"),
+        lambda seconds: kv.with_options(timeout=seconds).add(b"k", b"v"),
     ):
         assert any(outcome_of(operation, seconds) is Outcome.UNDETERMINED for seconds in limits_s)
 

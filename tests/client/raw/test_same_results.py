@@ -80,15 +80,15 @@ def test_swaps(kv) -> None:
     assert kv.compare_and_swap(b"k", None, b"1") == (True, None)
     assert kv.compare_and_swap(b"k", b"0", b"2") == (False, b"1")
     assert kv.compare_and_swap(b"k", b"1", b"2", ttl=pytikv.KEEP) == (True, b"1")
-    assert kv.put_if_absent(b"k", b"3") == b"2"
+    assert kv.add(b"k", b"3") is False
 
 
 @only("kv", *backends("memory-1", "disk-1ttl", "served-2"))
 @pytest.mark.own_server("no release of TiKV has this yet")
 def test_a_swap_deletes(kv) -> None:
-    kv.put_if_absent(b"k", b"2")
+    kv.add(b"k", b"2")
     assert kv.compare_and_swap(b"k", b"2", None) == (True, b"2")
-    assert kv.put_if_absent(b"k", b"3") is None
+    assert kv.add(b"k", b"3") is True
 
 
 @pytest.mark.long(after=2, on_tikv=True)
@@ -177,7 +177,7 @@ def test_raw_data_in_the_families_of_transactions(kv, cf: str, request) -> None:
         lambda: other.delete(b"k"),
         lambda: other.compare_and_swap(b"k", None, b"v"),
         lambda: other.compare_and_swap(b"k", b"v", None),
-        lambda: other.put_if_absent(b"k", b"v"),
+        lambda: other.add(b"k", b"v"),
         lambda: other.batch_put({b"k": b"v", b"l": b"v"}),
         lambda: other.batch_delete([b"k", b"l"]),
         lambda: other.delete_range(None, None),
@@ -270,3 +270,14 @@ def test_expire(kv) -> None:
 def test_a_swap_is_true_only_if_it_was_done(kv) -> None:
     kv.put(b"seat", b"free")
     assert [bool(kv.compare_and_swap(b"seat", b"free", name)) for name in (b"ada", b"bob")] == [True, False]
+
+
+def test_add_admits_only_the_first_caller(kv) -> None:
+    assert [kv.add(b"paid", b"") for _ in range(3)] == [True, False, False]
+
+
+@pytest.mark.parametrize("kind", [pytikv.RawClient, pytikv.AsyncRawClient])
+def test_put_if_absent_names_its_replacements(kind) -> None:
+    with pytest.raises(AttributeError, match=r"call add\(key, value\).*compare_and_swap"):
+        _ = kind.put_if_absent
+    assert "put_if_absent" not in dir(kind)

@@ -24,7 +24,7 @@ def with_expire(kv, ttl):
 
 WRITES = {
     "put": lambda kv, ttl: kv.put(b"k", b"1", ttl=ttl),
-    "put_if_absent": lambda kv, ttl: kv.put_if_absent(b"k", b"1", ttl=ttl),
+    "add": lambda kv, ttl: kv.add(b"k", b"1", ttl=ttl),
     "compare_and_swap": lambda kv, ttl: kv.compare_and_swap(b"k", None, b"1", ttl=ttl),
     "increment": lambda kv, ttl: kv.increment(b"k", ttl=ttl),
     "batch_put": lambda kv, ttl: kv.batch_put({b"k": b"1"}, ttl=ttl),

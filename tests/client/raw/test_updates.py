@@ -354,7 +354,7 @@ WRITES = {
     "triple": lambda kv, ttl: kv.batch_put([(b"n", b"1", ttl)]),
     "batch": put_in_a_batch,
     "swap": lambda kv, ttl: kv.compare_and_swap(b"n", kv.get(b"n"), b"1", ttl),
-    "put_if_absent": lambda kv, ttl: kv.delete(b"n") or kv.put_if_absent(b"n", b"1", ttl),
+    "add": lambda kv, ttl: kv.delete(b"n") or kv.add(b"n", b"1", ttl),
 }
 UPDATES = {"increment": lambda kv, ttl: kv.increment(b"n", ttl=ttl), "expire": lambda kv, ttl: kv.expire(b"n", ttl)}
 

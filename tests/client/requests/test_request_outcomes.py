@@ -281,7 +281,7 @@ def test_a_swap_is_never_sent_twice(model, kv, fault) -> None:
     assert caught.value.outcome is Outcome.UNDETERMINED
     assert len(model.calls) == 1
     with pytest.raises(ConnectionFailed) as caught:
-        kv.put_if_absent(b"k", b"v")
+        kv.add(b"k", b"v")
     assert caught.value.outcome is Outcome.UNDETERMINED
 
 

@@ -35,7 +35,7 @@ def blocking(kv: pytikv.RawClient) -> None:
     assert_type(done, pytikv.CompareAndSwap)
     assert_type(done.swapped, bool)
     assert_type(done.previous, bytes | None)
-    assert_type(kv.put_if_absent(b"k", b"v"), bytes | None)
+    assert_type(kv.add(b"k", b"v"), bool)
     assert_type(kv.checksum(), pytikv.Checksum)
     assert_type(kv.with_options(timeout=1.0, atomic=True), pytikv.RawClient)
     assert_type(kv.config, pytikv.ClientConfig)

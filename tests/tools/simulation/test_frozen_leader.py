@@ -15,7 +15,7 @@ CANCELLED, TIMED_OUT = 0.1, 1.0
 CALLS = {
     "get": lambda client: client.get(b"a"),
     "put": lambda client: client.put(b"a", b"1"),
-    "put_if_absent": lambda client: client.put_if_absent(b"a", b"1"),
+    "add": lambda client: client.add(b"a", b"1"),
     "batch_get": lambda client: client.batch_get([b"a", b"b"]),
 }
 
@@ -28,8 +28,8 @@ CALLS = {
         ("get", False, TIMED_OUT),
         ("put", True, TIMED_OUT),
         ("put", False, CANCELLED),
-        ("put_if_absent", True, CANCELLED),
-        ("put_if_absent", False, TIMED_OUT),
+        ("add", True, CANCELLED),
+        ("add", False, TIMED_OUT),
         ("batch_get", True, TIMED_OUT),
         ("batch_get", False, CANCELLED),
     ],

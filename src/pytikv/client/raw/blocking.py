@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Self
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.blocking_base import BlockingBase, listed
 from pytikv.client.inherited import connect_again
+from pytikv.client.missing_methods import HasNoPutIfAbsent
 from pytikv.client.pages import Pair
 from pytikv.client.raw.batch_writer import RawBatchWriter
 from pytikv.client.raw.client import AsyncRawClient, PairsArgument
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
     from pytikv.client.txn.admin.range_task import OnProgress
 
 
-class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient]):  # type: ignore[override]  # `Scans` only reads `_core` and `_rt`
+class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient], HasNoPutIfAbsent):  # type: ignore[override]  # `Scans` only reads `_core` and `_rt`
     """Reads and writes raw keys. Open it with `connect`, close it with `close` or a `with` statement.
 
     Keys and values are bytes. A range `[start, end)` excludes its end; None or `b""` means no limit. Reads see every
@@ -120,12 +121,13 @@ class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient]):  # type: i
         """
         return self._rt.run(self._core.compare_and_swap(key, expected, value, ttl))
 
-    def put_if_absent(self, key: bytes, value: bytes, ttl: TimeToLive = None) -> bytes | None:
-        """Write a pair if `key` does not exist. Return None if the pair was written, otherwise the existing value.
+    def add(self, key: bytes, value: bytes, ttl: TimeToLive = None) -> bool:
+        """Write a pair if `key` does not exist. Return True if this call has written it.
 
-        Concurrent writes with `atomic=False` and lost responses are treated as in `compare_and_swap`.
+        To get the existing value too, call `compare_and_swap(key, None, value)`. Concurrent writes with `atomic=False`
+        and lost responses are treated as in that method.
         """
-        return self._rt.run(self._core.put_if_absent(key, value, ttl))
+        return self._rt.run(self._core.add(key, value, ttl))
 
     def increment(self, key: bytes, by: int = 1, *, ttl: TimeToLive = None) -> int:
         """Add `by` to the integer at `key`, and return the sum. A missing key counts as 0.

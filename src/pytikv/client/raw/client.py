@@ -28,6 +28,7 @@ from pytikv.client.arguments import (
 )
 from pytikv.client.base import PING_KEY, AsyncBase
 from pytikv.client.batch_result import MAX_BYTES
+from pytikv.client.missing_methods import HasNoPutIfAbsent
 from pytikv.client.observed import ObservedPages, record_raw_page, recorded
 from pytikv.client.pages import Page, Pages, Paging, Pair, ScanSpec, Span, drain
 from pytikv.client.raw import updates
@@ -61,7 +62,7 @@ PairsArgument = (
 """Pairs of a batch_put: a mapping, or an iterable of (key, value) and (key, value, ttl)."""
 
 
-class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
+class AsyncRawClient(AsyncBase[RawBackend], AsyncScans, HasNoPutIfAbsent):
     """Reads and writes raw keys. Open it with `connect`, close it with `close` or an `async with` statement.
 
     Keys and values are bytes. A range `[start, end)` excludes its end; None or `b""` means no limit. Reads see every
@@ -210,16 +211,17 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
     async def _present_ttl(self, key: bytes, value: bytes | None) -> Ttl:
         return 0 if value is None else await ttl_to_keep(self._connection, self._backend, key) or 0
 
-    async def put_if_absent(self, key: bytes, value: bytes, ttl: TimeToLive = None) -> bytes | None:
-        """Write a pair if `key` does not exist. Return None if the pair was written, otherwise the existing value.
+    async def add(self, key: bytes, value: bytes, ttl: TimeToLive = None) -> bool:
+        """Write a pair if `key` does not exist. Return True if this call has written it.
 
-        Concurrent writes with `atomic=False` and lost responses are treated as in `compare_and_swap`.
+        To get the existing value too, call `compare_and_swap(key, None, value)`. Concurrent writes with `atomic=False`
+        and lost responses are treated as in that method.
         """
         check_key(key)
         check_value(value)
         self._check_key_size(len(key))
         done = await self._swap(key, None, value, check_ttl(ttl))
-        return None if done.swapped else done.previous if done.previous is not None else b""
+        return done.swapped
 
     async def increment(self, key: bytes, by: int = 1, *, ttl: TimeToLive = None) -> int:
         """Add `by` to the integer at `key`, and return the sum. A missing key counts as 0.

@@ -17,13 +17,13 @@ from pytikv.calls.current import deadline, seconds_of_call
 from pytikv.client.arguments import check_barrier_ttl, check_count
 from pytikv.client.base import PING_KEY
 from pytikv.client.batch_result import MAX_BYTES
+from pytikv.client.missing_methods import NeedsTransaction
 from pytikv.client.observed import recorded
 from pytikv.client.txn import engine
 from pytikv.client.txn.admin.facade import AsyncAdministration
 from pytikv.client.txn.backend.interface import STOP_SAFE_TIMESTAMP, WATCHES, TxnBackend, open_txn_backend
 from pytikv.client.txn.batches.record_batches import AsyncBatchWriter
 from pytikv.client.txn.factories import PLAIN, Factories
-from pytikv.client.txn.missing_methods import NeedsTransaction
 from pytikv.client.txn.options import TxnOptions, read_options, txn_options
 from pytikv.client.txn.retries.arguments import NOT_GIVEN, check_keywords, shows_none
 from pytikv.client.txn.retries.attempts import Attempts

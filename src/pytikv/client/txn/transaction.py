@@ -40,11 +40,11 @@ from pytikv.client.arguments import (
     range_to_delete,
     refuse_unix_time,
 )
+from pytikv.client.missing_methods import HasNoSet
 from pytikv.client.pages import Pages, ScanSpec
 from pytikv.client.scans import AsyncScans
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.missing_methods import HasNoSet
 from pytikv.client.txn.operations.range_deletes import delete_scanned
 from pytikv.client.txn.operations.reads import TransactionReads, TransactionScan
 from pytikv.client.txn.operations.writes import Disarmed, DropGuard, Retry, TransactionWrites

@@ -89,14 +89,14 @@ def put(
     """Write a key."""
     name, data = unescape(key), _value(value, file, raw=raw)
     with raw_client(url) as client:
-        previous = None
+        is_written = True
         if if_absent:
-            previous = client.put_if_absent(name, data, ttl=ttl)
+            is_written = client.add(name, data, ttl=ttl)
         else:
             client.put(name, data, ttl=ttl)
     if as_json:
-        output.print_json({"key": escape(name), "written": previous is None})
-    if previous is not None:
+        output.print_json({"key": escape(name), "written": is_written})
+    if not is_written:
         if as_json:
             raise typer.Exit(FAILED)
         raise Failure(f"{escape(name)} exists", advice="remove --if-absent to overwrite it")

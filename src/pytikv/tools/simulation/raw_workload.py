@@ -1,7 +1,7 @@
 """The operations of simulated raw clients: random, on few keys, and recorded in a history.
 
 Few keys and short pauses make conflicts likely. Every written value is new, so that a read identifies its writer. The
-operations are get, put, delete, compare-and-swap and put_if_absent; batches and scans are recorded key by key. After an
+operations are get, put, delete, compare-and-swap and add; batches and scans are recorded key by key. After an
 error a client continues, and the outcome that the error reports is in the history.
 """
 
@@ -20,7 +20,7 @@ from pytikv.testing.history import History, Kind, Operation
 from pytikv.tools.simulation.simulated import SimulationOptions, attempt
 
 _WEIGHTS: Final = (30, 20, 8, 25, 7, 5, 5, 5)
-"""For get, put, delete, compare-and-swap, put_if_absent, batch_put, batch_get, scan."""
+"""For get, put, delete, compare-and-swap, add, batch_put, batch_get, scan."""
 
 
 def key_names(count: int) -> list[bytes]:
@@ -47,7 +47,7 @@ class RawProcess:
     async def run(self) -> None:
         """Run all operations. Errors with a known meaning are recorded, others end the simulation."""
         steps = (
-            *(self._get, self._put, self._delete, self._cas, self._put_if_absent),
+            *(self._get, self._put, self._delete, self._cas, self._add),
             *(self._batch_put, self._batch_get, self._scan),
         )
         for _ in range(self.options.operations):
@@ -101,9 +101,10 @@ class RawProcess:
         answer = await self.history.call(operation, self.client.compare_and_swap(key, expected, value))
         self._last_seen[key] = value if answer.swapped else answer.previous
 
-    async def _put_if_absent(self) -> None:
+    async def _add(self) -> None:
         key, value = self._key(), self._value()
-        await self.history.call(self._invoke(Kind.PUT_IF_ABSENT, key, value), self.client.put_if_absent(key, value))
+        # This sends the request of `add`, and also returns the existing value for the checker.
+        await self.history.call(self._invoke(Kind.CAS, key, value), self.client.compare_and_swap(key, None, value))
 
     async def _batch_put(self) -> None:
         pairs = {key: self._value() for key in self._names}

@@ -15,12 +15,12 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Self
 
 from pytikv.client.batch_result import MAX_BYTES
+from pytikv.client.missing_methods import NeedsTransaction
 from pytikv.client.txn.admin.blocking import Administration
 from pytikv.client.txn.batches.record_batches import BatchWriter
 from pytikv.client.txn.blocking.snapshot import Snapshot
 from pytikv.client.txn.blocking.transaction import Transaction
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.missing_methods import NeedsTransaction
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.retries.arguments import NOT_GIVEN, check_keywords, plain_result, shows_none
 from pytikv.client.txn.retries.attempts import Attempts

@@ -9,8 +9,8 @@ from threading import get_ident
 from types import TracebackType
 
 from pytikv.client.blocking_base import listed
+from pytikv.client.missing_methods import HasNoSet
 from pytikv.client.scans import Scans
-from pytikv.client.txn.missing_methods import HasNoSet
 from pytikv.client.txn.state.lifecycle import OPEN
 from pytikv.client.txn.state.savepoint import Savepoint
 from pytikv.client.txn.transaction import AsyncTransaction

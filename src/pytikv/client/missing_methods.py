@@ -22,6 +22,7 @@ _OF_KEYS: Final = frozenset(
         "set",
     }
 )
+_HIDDEN: Final = ("set", "put_if_absent")
 
 
 class NeedsTransaction:
@@ -43,27 +44,49 @@ class NeedsTransaction:
             )
 
 
-class _MissingSet:
-    """The attribute `set` of transactions, which only raises an error."""
+class _Missing:
+    """An attribute that only raises an error with advice. Unlike `__getattr__`, it slows no other attribute."""
+
+    def __init__(self, advice: str) -> None:
+        self._advice = advice
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        self._name = name
 
     def __get__(self, instance: object, owner: type) -> NoReturn:
-        raise AttributeError(f"{owner.__name__!r} object has no attribute 'set': write put(key, value)")
+        raise AttributeError(f"{owner.__name__!r} object has no attribute {self._name!r}: {self._advice}")
 
 
-class _HidesSet(type):
-    """Leaves `set` out of `dir` of a class, which `mock` takes for the list of its methods."""
+class _HidesMissing(type):
+    """Leaves the missing methods out of `dir` of a class, which `mock` takes for the list of its methods."""
 
     def __dir__(cls) -> list[str]:
-        return [name for name in super().__dir__() if name != "set"]
+        return [name for name in super().__dir__() if name not in _HIDDEN]
 
 
-class HasNoSet(metaclass=_HidesSet):
+class _HasMissing(metaclass=_HidesMissing):
+    __slots__ = ()
+
+    def __dir__(self) -> list[str]:
+        return [name for name in super().__dir__() if name not in _HIDDEN]
+
+
+class HasNoSet(_HasMissing):
     """Base class of transactions, whose `put` is called `Set` in client-go and `set` in redis-py."""
 
     __slots__ = ()
 
     if not TYPE_CHECKING:
-        set = _MissingSet()
+        set = _Missing("write put(key, value)")
 
-    def __dir__(self) -> list[str]:
-        return [name for name in super().__dir__() if name != "set"]
+
+class HasNoPutIfAbsent(_HasMissing):
+    """Base class of raw clients. In TiKV's Java client, `putIfAbsent` returns the existing value."""
+
+    __slots__ = ()
+
+    if not TYPE_CHECKING:
+        put_if_absent = _Missing(
+            "call add(key, value), which returns True if it has written. To get the existing value, use "
+            "compare_and_swap(key, None, value).previous"
+        )
