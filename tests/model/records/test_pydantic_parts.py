@@ -14,8 +14,8 @@ from pydantic import AfterValidator, InstanceOf, PlainSerializer
 from pytikv.model import RowError, Table
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.kinds import records_of
-from pytikv.model.records.pydantic_revivers import reviver
-from pytikv.model.records.pydantic_schemas import Traits, field_schemas, has_strict_part, traits_of
+from pytikv.model.records.kinds.pydantic.revivers import reviver
+from pytikv.model.records.kinds.pydantic.schemas import Traits, field_schemas, has_strict_part, traits_of
 
 Level = enum.Enum("Level", {"LOW": 1, "TEXT": "YQ=="})
 Rate = enum.Enum("Rate", {"HALF": Decimal("0.5")})

@@ -8,7 +8,7 @@ from typing import Any
 
 from pytikv.model.binding.codec import BoundCodec
 from pytikv.model.binding.rows import BoundRows
-from pytikv.model.records.dropped_keys import may_have_extras
+from pytikv.model.records.kinds.pydantic.dropped_keys import may_have_extras
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.new_rows import NewRow, Recoder
 from pytikv.model.schema.definition.fit import Fit

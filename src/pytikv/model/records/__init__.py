@@ -18,6 +18,6 @@ For `users.insert(txn, User(id=1, email="a@b.c"))`, the modules work as follows:
    `allowlists` decides whether the class runs code.
 2. `codecs.RowCodec` checks the record. If type checks cannot prove that it is stored intact, a round trip through
    `equality` does. `values` converts the key fields and indexed terms (`terms`) to their declared types.
-3. `bodies` encodes the fields, through `plain` and the `pydantic_` modules, and `framing` adds the frame.
+3. `bodies` encodes the fields, through `plain` and `kinds.pydantic`, and `framing` adds the frame.
 4. A read reverses step 3. An update uses `merging`, to preserve members that only another release knows.
 """

@@ -19,7 +19,7 @@ from typing import Any, Final
 from pytikv.introspection.libraries import is_pydantic_complete, pydantic_schema
 from pytikv.model.records.fields import ClassView, Field, kind_of, view_of
 from pytikv.model.records.hints import class_of, is_pydantic_dataclass, is_record, member_hints, notes_of, reachable
-from pytikv.model.records.pydantic_schemas import nodes_of
+from pytikv.model.records.kinds.pydantic.schemas import nodes_of
 from pytikv.model.records.scalars import BY_CLASS
 
 

@@ -19,7 +19,7 @@ from pytikv.model.records.nested_defaults import storing_defaults
 from pytikv.model.records.renames import resolved, stored_renames, with_old_names
 
 if TYPE_CHECKING:
-    from pytikv.model.records.pydantic_values import ModelForm
+    from pytikv.model.records.kinds.pydantic.values import ModelForm
 
 
 _Decoders = tuple[Callable[[bytes], Any], dict[str, Callable[[bytes], Any]]]
@@ -141,7 +141,7 @@ class _MapBody[R](Body[R]):
             self.encode_whole = storing_defaults(records.cls, plain.encode_quickly)
 
     def _decoders(self) -> _Decoders:
-        from pytikv.model.records.pydantic_dataclasses import builder_of
+        from pytikv.model.records.kinds.pydantic.dataclasses import builder_of
 
         decoder, cls = self._plain.stored_decoder, self._records.cls
         of_fields = {name: decoder(field.hint) for name, field in self._records.fields.items()}

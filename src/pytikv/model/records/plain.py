@@ -1,7 +1,7 @@
 """Encode and decode any value of a record as JSON or MessagePack. No I/O.
 
 msgspec does the work. This module adds the types that msgspec lacks: paths, IP addresses and time zones as text, and
-the types of pydantic (see `pydantic_values`). It also sorts the maps and sets that msgspec cannot sort, since equal
+the types of pydantic (see `kinds.pydantic`). It also sorts the maps and sets that msgspec cannot sort, since equal
 values must have equal bytes.
 """
 
@@ -39,8 +39,8 @@ from pytikv.model.records.hints import (
     reachable,
     stored_hints,
 )
-from pytikv.model.records.pydantic_dataclasses import with_validated
-from pytikv.model.records.pydantic_values import ModelForm, cached_form, pydantic_reader
+from pytikv.model.records.kinds.pydantic.dataclasses import with_validated
+from pytikv.model.records.kinds.pydantic.values import ModelForm, cached_form, pydantic_reader
 
 _TEXTS: Final = (
     *(pathlib.PurePath, ipaddress.IPv4Address, ipaddress.IPv6Address),

@@ -13,7 +13,7 @@ from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.fields import ClassView, Field, classes_of
 from pytikv.model.records.framing import BODY
-from pytikv.model.records.message_dicts import dict_of
+from pytikv.model.records.kinds.protobuf.dicts import dict_of
 from pytikv.model.records.renames import resolved
 from pytikv.model.reflection.typed_values import TypedValues, hint_of
 from pytikv.model.schema.definition.description import Description

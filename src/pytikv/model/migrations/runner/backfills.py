@@ -29,7 +29,7 @@ from pytikv.model.migrations.runner.tasks import Task
 from pytikv.model.migrations.steps.data import Backfill
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.writing.stepwise import StepwiseChange
-from pytikv.model.records.message_dicts import dict_of, with_messages
+from pytikv.model.records.kinds.protobuf.dicts import dict_of, with_messages
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.schema.catalog.transitions import is_empty
 from pytikv.model.schema.definition.fields import Record, definitions_in

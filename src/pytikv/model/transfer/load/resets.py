@@ -28,7 +28,7 @@ from pytikv.model.records.hints import (
     reachable,
 )
 from pytikv.model.records.kinds import records_of
-from pytikv.model.records.pydantic_schemas import code_gets_record
+from pytikv.model.records.kinds.pydantic.schemas import code_gets_record
 
 _Settle = Callable[[Any], Any]
 """Rebuilds the stored record around a nested value.

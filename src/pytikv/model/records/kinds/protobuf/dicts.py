@@ -10,7 +10,7 @@ from typing import Any
 
 from pytikv.model.errors import RowError, explained, shown
 from pytikv.model.records.fields import message_values
-from pytikv.model.records.messages import is_repeated
+from pytikv.model.records.kinds.protobuf.descriptors import is_repeated
 
 
 def dict_of(message: Any) -> dict[str, Any]:

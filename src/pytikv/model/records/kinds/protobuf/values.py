@@ -1,14 +1,4 @@
-"""The adapter for protobuf: a type hint for each field, and conversions between messages and plain values. No I/O.
-
-| field | hint |
-|---|---|
-| a scalar or an enum | `int`, `float`, `str`, `bytes` or `bool`, and None if it has explicit presence |
-| `Timestamp`, `Duration`, a wrapper | `datetime`, `timedelta` or the wrapped scalar, and None |
-| another message | its class, and None |
-| a repeated field, a map | `list`, `dict` |
-
-Times are compared and indexed to the microsecond. A value that is only copied keeps its nanoseconds.
-"""
+"""Converts between what a protobuf message holds and the plain values of its hints (see `hints`)."""
 
 from __future__ import annotations
 
@@ -19,18 +9,23 @@ import json
 import re
 import struct
 from collections.abc import Callable, Iterable, Mapping
-from typing import Annotated, Any, Final
+from typing import Any, Final
 
 from pytikv._support.dates import datetime
-from pytikv.model.records.refinements import Refinement, refinement_of
+from pytikv.model.records.kinds.protobuf.descriptors import (
+    DURATION,
+    PACKAGE,
+    TIMESTAMP,
+    WITH_OWN_JSON,
+    WRAPPERS,
+    entry_of,
+    is_message,
+    is_repeated,
+    protobuf_class,
+)
 
-_PACKAGE: Final = "google.protobuf."
-_TIMESTAMP: Final = _PACKAGE + "Timestamp"
-_DURATION: Final = _PACKAGE + "Duration"
-_WRAPPERS: Final = "google/protobuf/wrappers.proto"
-_WITH_OWN_JSON: Final = frozenset(_PACKAGE + name for name in ("Struct", "Value", "ListValue", "FieldMask", "Any"))
 _EPOCH: Final = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
-_OWN_TIME: Final = {_TIMESTAMP: re.compile(r".{19}\.\d{7,9}(?:Z|[+-]\d\d:\d\d)"), _DURATION: re.compile(r"-?[\d.]+s")}
+OWN_TIME: Final = {TIMESTAMP: re.compile(r".{19}\.\d{7,9}(?:Z|[+-]\d\d:\d\d)"), DURATION: re.compile(r"-?[\d.]+s")}
 """Matches the strings that only protobuf's parser reads without loss."""
 
 
@@ -42,87 +37,6 @@ class MisfitError(ValueError):
         self.field = field
 
 
-def is_message(cls: Any) -> bool:
-    """Return True if a class is a generated protobuf message."""
-    return hasattr(cls, "DESCRIPTOR") and hasattr(cls, "SerializeToString")
-
-
-def has_own_json(cls: Any) -> bool:
-    """Return True if the JSON of a message is not an object with its fields, as for `Struct`."""
-    return cls.DESCRIPTOR.full_name in _WITH_OWN_JSON
-
-
-def bare_json_fields(cls: Any) -> frozenset[str]:
-    """Return the fields whose message JSON writes as a bare value, such as `Value` and `BoolValue`."""
-    names = {field.name: getattr(field.message_type, "full_name", "") for field in cls.DESCRIPTOR.fields}
-    return frozenset(name for name, one in names.items() if one.startswith(_PACKAGE) and one.endswith("Value"))
-
-
-def is_repeated(field: Any) -> bool:
-    """Return True if a field is a list or a map."""
-    # Protobuf 7 has removed `label`.
-    return bool(field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED)
-
-
-def protobuf_class(field: Any) -> type:
-    """Return the class of the values in a field that has no messages."""
-    classes: dict[int, type] = {field.TYPE_BYTES: bytes, field.TYPE_STRING: str, field.TYPE_BOOL: bool}
-    classes |= {field.TYPE_DOUBLE: float, field.TYPE_FLOAT: float}
-    return classes.get(field.type, int)
-
-
-def _entry_of(field: Any) -> Any:
-    """Return the key field and the value field of a map, or None for other fields."""
-    nested = field.message_type
-    return nested.fields if nested is not None and nested.GetOptions().map_entry else None
-
-
-# --- types ------------------------------------------------------------------------------------------------------------
-
-
-def message_hints(cls: Any) -> dict[str, Any]:
-    """Return the type of each field of a message."""
-    return {field.name: _hint(field) for field in cls.DESCRIPTOR.fields}
-
-
-def _hint(field: Any) -> Any:
-    entry = _entry_of(field)
-    item = _element_hint(entry[1] if entry else field)
-    if not is_repeated(field):
-        return item | None if field.has_presence else item
-    container: Any = dict[protobuf_class(entry[0]), item] if entry else list[item]  # type: ignore[misc, valid-type]  # made at run time
-    return Annotated[container, Refinement(convert=functools.partial(_items, refinement_of(item).convert or plain))]
-
-
-def _element_hint(field: Any) -> Any:
-    nested = field.message_type
-    if nested is None:
-        cls, options = _scalar(field)
-        return Annotated[cls, Refinement(**options)] if options else cls
-    from google.protobuf.message_factory import GetMessageClass
-
-    holder = GetMessageClass(nested)
-    read_text = functools.partial(_own_text, holder)
-    if nested.full_name in _OWN_TIME:
-        cls, tz = (datetime.datetime, True) if nested.full_name == _TIMESTAMP else (datetime.timedelta, None)
-        return Annotated[cls, Refinement(convert=plain, holder=holder, read_text=read_text, tz=tz)]
-    if nested.file.name == _WRAPPERS:
-        cls, options = _scalar(nested.fields[0])
-        return Annotated[cls, Refinement(**{"convert": plain, **options}, holder=holder, read_text=read_text)]
-    return holder
-
-
-def _scalar(field: Any) -> tuple[type, dict[str, Any]]:
-    options: dict[str, Any] = {}
-    if field.enum_type is not None:
-        options["read_text"] = functools.partial(_enum_number, field.enum_type)
-    elif field.type == field.TYPE_FLOAT:
-        options["convert"] = _float32
-    elif field.cpp_type == field.CPPTYPE_UINT64:
-        options["arrow"] = "uint64"
-    return protobuf_class(field), options
-
-
 # --- from messages to plain values ------------------------------------------------------------------------------------
 
 
@@ -131,31 +45,33 @@ def plain(value: Any) -> Any:
     if not hasattr(type(value), "MergeFrom"):
         return value
     if not is_message(type(value)):
-        return _items(plain, value)
+        return converted_items(plain, value)
     name = value.DESCRIPTOR.full_name
-    if name in _OWN_TIME:
+    if name in OWN_TIME:
         # Other languages can store a time that Python does not have.
         with contextlib.suppress(OverflowError):
             span = datetime.timedelta(0, value.seconds, int(value.nanos / 1000))
-            return _EPOCH + span if name == _TIMESTAMP else span
-    return value.value if value.DESCRIPTOR.file.name == _WRAPPERS else value
+            return _EPOCH + span if name == TIMESTAMP else span
+    return value.value if value.DESCRIPTOR.file.name == WRAPPERS else value
 
 
 def operand(value: Any) -> Any:
     """Like `plain`, but the elements of a container stay as they are, so that a formula copies them without loss."""
     if hasattr(type(value), "MergeFrom"):
-        return plain(value) if is_message(type(value)) else _items(lambda one: one, value)
+        return plain(value) if is_message(type(value)) else converted_items(lambda one: one, value)
     return value
 
 
-def _items(convert: Callable[[Any], Any], value: Any) -> Any:
+def converted_items(convert: Callable[[Any], Any], value: Any) -> Any:
+    """Convert the elements of a list or the values of a map. Any other value stays as it is."""
     if isinstance(value, Mapping):
         return {key: convert(value[key]) for key in value}
     is_list = isinstance(value, list) or (hasattr(type(value), "MergeFrom") and not is_message(type(value)))
     return list(map(convert, value)) if is_list else value
 
 
-def _float32(value: Any) -> Any:
+def float32(value: Any) -> Any:
+    """Round a number as a `float` field of 32 bits does. Any other value stays as it is."""
     value = plain(value)
     if isinstance(value, (int, float)) and not isinstance(value, bool):
         with contextlib.suppress(OverflowError):
@@ -175,7 +91,7 @@ def filled[M](message: M, members: Mapping[str, Any], *, is_json: bool = False) 
     setters, chosen = _setters(described, is_json), dict[str, str]()
     for name, value in members.items():
         if name not in setters:
-            if is_json and not described.full_name.startswith(_PACKAGE):
+            if is_json and not described.full_name.startswith(PACKAGE):
                 continue
             raise ValueError(f"its message has no field {name!r}")
         field, oneof, takes_null, assign = setters[name]
@@ -196,13 +112,13 @@ def _setters(message: Any, is_json: bool) -> dict[str, tuple[str, str, bool, Cal
     found = {}
     for field in message.fields:
         oneof = getattr(field.containing_oneof, "name", "")
-        is_value = getattr(field.message_type, "full_name", "") == _PACKAGE + "Value" and not is_repeated(field)
+        is_value = getattr(field.message_type, "full_name", "") == PACKAGE + "Value" and not is_repeated(field)
         found[field.name] = (field.name, oneof, is_json and is_value, _setter(field, is_json))
     return {field.json_name: found[field.name] for field in message.fields if is_json} | found
 
 
 def _setter(field: Any, is_json: bool) -> Callable[[Any, Any], None]:
-    name, entry = field.name, _entry_of(field)
+    name, entry = field.name, entry_of(field)
     item = entry[1] if entry else field
     convert = None if item.message_type else _scalar_converter(item, is_json)
 
@@ -239,17 +155,17 @@ def _fill(target: Any, value: Any, is_json: bool) -> None:
     described = target.DESCRIPTOR
     name = described.full_name
     target.SetInParent()
-    if isinstance(value, str) and name in _OWN_TIME and is_json:
-        value = _own_text(type(target), value) or _iso_time(name, value)
+    if isinstance(value, str) and name in OWN_TIME and is_json:
+        value = own_text(type(target), value) or _iso_time(name, value)
     if is_message(type(value)):
         target.CopyFrom(value)
-    elif isinstance(value, datetime.datetime) and name == _TIMESTAMP:
+    elif isinstance(value, datetime.datetime) and name == TIMESTAMP:
         if value.utcoffset() is None:
             raise ValueError("it has no time zone: add an offset such as Z, or pass time_zone to a load")
         target.FromDatetime(value)
-    elif isinstance(value, datetime.timedelta) and name == _DURATION:
+    elif isinstance(value, datetime.timedelta) and name == DURATION:
         target.FromTimedelta(value)
-    elif name in _WITH_OWN_JSON and (is_json or name == _PACKAGE + "Struct" or not isinstance(value, Mapping)):
+    elif name in WITH_OWN_JSON and (is_json or name == PACKAGE + "Struct" or not isinstance(value, Mapping)):
         from google.protobuf import json_format
 
         try:
@@ -258,7 +174,7 @@ def _fill(target: Any, value: Any, is_json: bool) -> None:
             raise ValueError(str(error)) from None
     elif isinstance(value, Mapping):
         filled(target, value, is_json=is_json)
-    elif described.file.name == _WRAPPERS and value is not None:
+    elif described.file.name == WRAPPERS and value is not None:
         filled(target, {"value": value}, is_json=is_json)
     else:
         raise TypeError(f"it must be a {described.name}")
@@ -272,7 +188,7 @@ def _scalar_converter(field: Any, is_json: bool) -> Callable[[Any], Any]:
         if type(value) is cls:
             return value
         if isinstance(value, str) and enum is not None and (is_json or value in enum.values_by_name):
-            return _enum_number(enum, value)
+            return enum_number(enum, value)
         if isinstance(value, str) and read is not None:
             return read(value)
         if cls is int and isinstance(value, float) and value.is_integer():
@@ -285,7 +201,8 @@ def _scalar_converter(field: Any, is_json: bool) -> Callable[[Any], Any]:
     return convert
 
 
-def _enum_number(enum: Any, text: str) -> int:
+def enum_number(enum: Any, text: str) -> int:
+    """Return the number of an enum value that is written as its name or number. Raises ValueError."""
     found = enum.values_by_name.get(text)
     found = found or next((one for one in enum.values if one.name.casefold() == text.strip().casefold()), None)
     if found is None and not text.strip().lstrip("-").isdigit():
@@ -297,14 +214,14 @@ def _bytes_of_text(text: str) -> bytes:
     return base64.b64decode(text + "=" * (-len(text) % 4), b"-_", validate=True)
 
 
-def _own_text(cls: Any, text: str) -> Any:
+def own_text(cls: Any, text: str) -> Any:
     """Parse a well-known type in protobuf's notation, or in that of an export without the class. Else return None."""
     name = cls.DESCRIPTOR.full_name
     if text.startswith(('{"seconds":', '{"value":')):
-        if name == _PACKAGE + "StringValue":
+        if name == PACKAGE + "StringValue":
             raise ValueError("this may be a text or its wrapper: write it as JSON, in a column that ends in :json")
         return filled(cls(), json.loads(text), is_json=True)
-    if name not in _OWN_TIME or not _OWN_TIME[name].fullmatch(text):
+    if name not in OWN_TIME or not OWN_TIME[name].fullmatch(text):
         return None
     message = cls()
     message.FromJsonString(text)
@@ -314,4 +231,4 @@ def _own_text(cls: Any, text: str) -> Any:
 def _iso_time(name: str, text: str) -> Any:
     import msgspec
 
-    return msgspec.convert(text, datetime.datetime if name == _TIMESTAMP else datetime.timedelta)
+    return msgspec.convert(text, datetime.datetime if name == TIMESTAMP else datetime.timedelta)

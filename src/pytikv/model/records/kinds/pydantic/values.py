@@ -36,8 +36,22 @@ from pytikv.introspection.libraries import (
 )
 from pytikv.model.records.equality import is_exact, is_kept
 from pytikv.model.records.hints import aliases_of, arms_but_none, is_a, is_model, member_hints, per_class, reachable
-from pytikv.model.records.pydantic_revivers import Convert, best_arm, reviver, with_elements, with_items, with_members
-from pytikv.model.records.pydantic_schemas import Schema, Traits, field_schemas, has_strict_part, nodes_of, traits_of
+from pytikv.model.records.kinds.pydantic.revivers import (
+    Convert,
+    best_arm,
+    reviver,
+    with_elements,
+    with_items,
+    with_members,
+)
+from pytikv.model.records.kinds.pydantic.schemas import (
+    Schema,
+    Traits,
+    field_schemas,
+    has_strict_part,
+    nodes_of,
+    traits_of,
+)
 
 BY_NAME: Final[Mapping[str, Any]] = {"strict": False, "by_name": True, "by_alias": False}
 """The options of pydantic's validation for stored values."""
@@ -216,7 +230,7 @@ class ModelForm:
     # --- reading ------------------------------------------------------------------------------------------------------
 
     def _new_revivers(self, is_json: bool) -> dict[str, Convert]:
-        """Return functions for those fields whose decoded values pydantic would misread; see `pydantic_revivers`."""
+        """Return functions for those fields whose decoded values pydantic would misread; see `revivers`."""
         # The validator of such a field expects the result of its serializer, which need not be bytes.
         skipped = [name for name, traits in self._traits.items() if self._is_nested and traits.has_serializer]
         hints = {name: hint for name, hint in self._hints.items() if name not in skipped}

@@ -1,0 +1,46 @@
+"""Inspects the descriptors of protobuf messages and their fields."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+PACKAGE: Final = "google.protobuf."
+TIMESTAMP: Final = PACKAGE + "Timestamp"
+DURATION: Final = PACKAGE + "Duration"
+WRAPPERS: Final = "google/protobuf/wrappers.proto"
+WITH_OWN_JSON: Final = frozenset(PACKAGE + name for name in ("Struct", "Value", "ListValue", "FieldMask", "Any"))
+
+
+def is_message(cls: Any) -> bool:
+    """Return True if a class is a generated protobuf message."""
+    return hasattr(cls, "DESCRIPTOR") and hasattr(cls, "SerializeToString")
+
+
+def has_own_json(cls: Any) -> bool:
+    """Return True if the JSON of a message is not an object with its fields, as for `Struct`."""
+    return cls.DESCRIPTOR.full_name in WITH_OWN_JSON
+
+
+def bare_json_fields(cls: Any) -> frozenset[str]:
+    """Return the fields whose message JSON writes as a bare value, such as `Value` and `BoolValue`."""
+    names = {field.name: getattr(field.message_type, "full_name", "") for field in cls.DESCRIPTOR.fields}
+    return frozenset(name for name, one in names.items() if one.startswith(PACKAGE) and one.endswith("Value"))
+
+
+def is_repeated(field: Any) -> bool:
+    """Return True if a field is a list or a map."""
+    # Protobuf 7 has removed `label`.
+    return bool(field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED)
+
+
+def protobuf_class(field: Any) -> type:
+    """Return the class of the values in a field that has no messages."""
+    classes: dict[int, type] = {field.TYPE_BYTES: bytes, field.TYPE_STRING: str, field.TYPE_BOOL: bool}
+    classes |= {field.TYPE_DOUBLE: float, field.TYPE_FLOAT: float}
+    return classes.get(field.type, int)
+
+
+def entry_of(field: Any) -> Any:
+    """Return the key field and the value field of a map, or None for other fields."""
+    nested = field.message_type
+    return nested.fields if nested is not None and nested.GetOptions().map_entry else None

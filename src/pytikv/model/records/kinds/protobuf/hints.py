@@ -1,0 +1,72 @@
+"""Gives each field of a protobuf message a type hint.
+
+| field | hint |
+|---|---|
+| a scalar or an enum | `int`, `float`, `str`, `bytes` or `bool`, and None if it has explicit presence |
+| `Timestamp`, `Duration`, a wrapper | `datetime`, `timedelta` or the wrapped scalar, and None |
+| another message | its class, and None |
+| a repeated field, a map | `list`, `dict` |
+
+Times are compared and indexed to the microsecond. A value that is only copied keeps its nanoseconds.
+"""
+
+from __future__ import annotations
+
+import functools
+from typing import Annotated, Any
+
+from pytikv._support.dates import datetime
+from pytikv.model.records.kinds.protobuf.descriptors import (
+    TIMESTAMP,
+    WRAPPERS,
+    entry_of,
+    is_repeated,
+    protobuf_class,
+)
+from pytikv.model.records.kinds.protobuf.values import OWN_TIME, converted_items, enum_number, float32, own_text, plain
+from pytikv.model.records.refinements import Refinement, refinement_of
+
+
+def message_hints(cls: Any) -> dict[str, Any]:
+    """Return the type of each field of a message."""
+    return {field.name: _hint(field) for field in cls.DESCRIPTOR.fields}
+
+
+def _hint(field: Any) -> Any:
+    entry = entry_of(field)
+    item = _element_hint(entry[1] if entry else field)
+    if not is_repeated(field):
+        return item | None if field.has_presence else item
+    container: Any = dict[protobuf_class(entry[0]), item] if entry else list[item]  # type: ignore[misc, valid-type]  # made at run time
+    return Annotated[
+        container, Refinement(convert=functools.partial(converted_items, refinement_of(item).convert or plain))
+    ]
+
+
+def _element_hint(field: Any) -> Any:
+    nested = field.message_type
+    if nested is None:
+        cls, options = _scalar(field)
+        return Annotated[cls, Refinement(**options)] if options else cls
+    from google.protobuf.message_factory import GetMessageClass
+
+    holder = GetMessageClass(nested)
+    read_text = functools.partial(own_text, holder)
+    if nested.full_name in OWN_TIME:
+        cls, tz = (datetime.datetime, True) if nested.full_name == TIMESTAMP else (datetime.timedelta, None)
+        return Annotated[cls, Refinement(convert=plain, holder=holder, read_text=read_text, tz=tz)]
+    if nested.file.name == WRAPPERS:
+        cls, options = _scalar(nested.fields[0])
+        return Annotated[cls, Refinement(**{"convert": plain, **options}, holder=holder, read_text=read_text)]
+    return holder
+
+
+def _scalar(field: Any) -> tuple[type, dict[str, Any]]:
+    options: dict[str, Any] = {}
+    if field.enum_type is not None:
+        options["read_text"] = functools.partial(enum_number, field.enum_type)
+    elif field.type == field.TYPE_FLOAT:
+        options["convert"] = float32
+    elif field.cpp_type == field.CPPTYPE_UINT64:
+        options["arrow"] = "uint64"
+    return protobuf_class(field), options

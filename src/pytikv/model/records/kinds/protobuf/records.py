@@ -1,0 +1,74 @@
+"""The adapter for protobuf messages."""
+
+from __future__ import annotations
+
+import types
+import typing
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any
+
+from pytikv.model.errors import explained, shown
+from pytikv.model.records.classes import Records
+from pytikv.model.records.fields import ClassView
+from pytikv.model.records.kinds.protobuf.descriptors import bare_json_fields
+from pytikv.model.records.kinds.protobuf.values import MisfitError, filled
+
+
+class MessageRecords[R](Records[R]):
+    """Records that are instances of a generated protobuf message."""
+
+    default_codec = "protobuf"
+    checks_itself = True
+    is_deep = False
+    has_exact_fields = True
+    inexact_fields = frozenset()
+
+    def __init__(self, view: ClassView, table: str) -> None:
+        super().__init__(view, table)
+        self.json_cells = bare_json_fields(view.cls)
+
+    def typed_changes(self, changes: Mapping[str, Any]) -> Mapping[str, Any]:
+        # `filled` converts them, and keeps the nanoseconds of a message.
+        return changes
+
+    def field_of(self, error: Exception) -> str:
+        return error.field if isinstance(error, MisfitError) else ""
+
+    def create(self, values: dict[str, Any]) -> R:
+        return filled(self.cls(), values)
+
+    def get(self, record: R, name: str) -> Any:
+        if name in self._properties:
+            return super().get(record, name)
+        message: Any = record
+        # An object with some decoded fields has None for those that are not set.
+        if type(message) is types.SimpleNamespace:
+            return getattr(message, name)
+        field = message.DESCRIPTOR.fields_by_name[name]
+        if field.has_presence and not message.HasField(name):
+            return None
+        return getattr(message, name)
+
+    def column(self, records: Iterable[R], name: str) -> list[Any]:
+        return [self.get(record, name) for record in records]
+
+    def picker(self, names: Sequence[str]) -> Callable[[Any], tuple[Any, ...]]:
+        return lambda record: tuple([self.get(record, name) for name in names])
+
+    def values(self, record: Any, names: Iterable[str]) -> dict[str, Any]:
+        return {name: self.get(record, name) for name in names}
+
+    def with_field(self, record: R, name: str, value: object) -> R:
+        return self.replace(record, {name: value})
+
+    def replace(self, record: R, changes: Mapping[str, Any]) -> R:
+        self.refuse_unknown(changes)
+        changed: Any = type(record)()
+        changed.CopyFrom(record)
+        for name in changes:
+            changed.ClearField(name)
+        try:
+            filled(changed, changes)
+        except MisfitError as error:
+            raise self.error(f"cannot be {shown(changes[error.field])}: {explained(error)}", error.field) from error
+        return typing.cast("R", changed)

@@ -1,0 +1,136 @@
+"""The adapters for pydantic's models and dataclasses."""
+
+from __future__ import annotations
+
+import copy
+import typing
+import warnings
+from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import Any
+
+from pytikv.introspection.libraries import PYDANTIC_EXTRAS, pydantic_decorators, pydantic_extras
+from pytikv.model.records.fields import ClassView, has_records
+from pytikv.model.records.hints import accepts_aliases, input_names
+from pytikv.model.records.kinds.dataclass import DataclassRecords
+from pytikv.model.records.kinds.rebuilt import ReconstructedRecords
+
+
+class PydanticDataclassRecords[R](DataclassRecords[R]):
+    """Records that are instances of a pydantic dataclass."""
+
+    checks_itself = True
+
+    def create(self, values: dict[str, Any]) -> R:
+        from pytikv.model.records.kinds.pydantic.dataclasses import builder_of
+
+        return typing.cast("R", builder_of(self.cls).construct(values))
+
+    def _read_again(self, record: R) -> R:
+        from pytikv.model.records.kinds.pydantic.dataclasses import builder_of
+
+        return typing.cast("R", builder_of(self.cls).restore(self.values(record, self.fields)))
+
+
+class ModelRecords[R](ReconstructedRecords[R]):
+    """Records that are instances of a pydantic model, which includes those of SQLModel."""
+
+    checks_itself = True
+
+    def __init__(self, view: ClassView, table: str, codec: str) -> None:
+        from pytikv.model.records.plain import Plain, model_form
+
+        super().__init__(view, table)
+        cls = self.cls
+        self.model = self._form = model_form(cls, False)
+        self._plain = Plain(codec, cls)
+        self._decode = self._plain.stored_decoder(Any, cls)
+        self._without_records = {name for name, field in self.fields.items() if not has_records(field.hint)}
+        self.has_extras = typing.cast("Any", cls).model_config.get("extra") == "allow"
+        self._relationships = tuple(getattr(cls, "__sqlmodel_relationships__", ()))
+
+    @property
+    def is_deep(self) -> bool:
+        return True
+
+    def check(self, record: R) -> bool:
+        is_ordinary = super().check(record)
+        for name in self._relationships:
+            if _lacks_foreign_key(record, name):
+                text = "is a Relationship, which is not stored: set the foreign key, and write related rows yourself"
+                warnings.warn(str(self.error(text, name)), stacklevel=1)
+        return is_ordinary
+
+    def validation_advice(self) -> str:
+        if not typing.cast("Any", self.cls).model_config.get("table"):
+            return ""
+        name = self.cls.__name__
+        return (
+            f". With table=True, {name}(...) does not validate: create the record with {name}.model_validate({{...}})"
+        )
+
+    def values(self, record: Any, names: Iterable[str]) -> dict[str, Any]:
+        return self._form.values(record, names)
+
+    def extras(self, record: Any) -> Mapping[str, Any]:
+        return getattr(record, PYDANTIC_EXTRAS, None) or {}
+
+    def create(self, values: dict[str, Any]) -> R:
+        return typing.cast(
+            "R", self._form.validate(values, strict=False, by_name=True, by_alias=accepts_aliases(self.cls))
+        )
+
+    def with_field(self, record: R, name: str, value: object) -> R:
+        # SQLAlchemy loads expired attributes when they are read, and cannot do that for a copy.
+        held = {one: getattr(record, one) for one in self.fields if one != name and hasattr(record, one)}
+        changed = copy.copy(record)
+        vars(changed).update(held, **{name: value})
+        return changed
+
+    def _read_again(self, record: R) -> R:
+        return self._reconstructed(record, {}, ())
+
+    def _reconstructed(self, record: R, changes: Mapping[str, Any], named: Collection[str]) -> R:
+        others = [name for name in self.fields if name not in changes]
+        values = {**self.extras(record), **self.values(record, others)}
+        if self.runs_code:
+            # `put` has shown that the class keeps these values when they are read, but not in any other form.
+            values = self._form.revived_fields(self._decode(self._plain.encode(values)), self._plain.is_json)
+        values |= changes
+        # A read takes no aliases, but a dict that the caller gives for a nested model may have them.
+        by_alias = accepts_aliases(self.cls) and not self._without_records.issuperset(named)
+        # An extra field that has the name of an alias would be taken for that field.
+        aside = self.extras(record).keys() & input_names(self.cls).keys() if by_alias else ()
+        extras = {name: values.pop(name) for name in aside}
+        new: R = self._form.validate(values, strict=False, by_name=True, by_alias=by_alias)
+        if extras:
+            pydantic_extras(new).update(extras)
+        self._form.check_strictly(values, changes.keys(), by_alias=by_alias)
+        return new
+
+    def _hooks(self) -> list[Callable[[R, Mapping[str, Any]], R]]:
+        return [self._finished, lambda record, values: self._reconstructed(record, values, values.keys())]
+
+    def _finished(self, record: R, values: Mapping[str, Any]) -> R:
+        """Set `values` without field validation, and run `model_post_init` and the "after" model validators."""
+        model: Any = self._assigned(record, values)
+        model.model_post_init(None)
+        for validator in pydantic_decorators(model).model_validators.values():
+            if validator.info.mode == "after":
+                validator.func(model)
+        return typing.cast("R", model)
+
+
+def _lacks_foreign_key(record: Any, name: str) -> bool:
+    """Return True if the SQLModel relationship `name` is set but its foreign key is not, so it would be lost."""
+    related = vars(record).get(name)  # `getattr` would let SQLAlchemy load it
+    if not related or not hasattr(record, "__mapper__"):
+        return False
+    link = record.__mapper__.relationships[name]
+    if link.secondary is not None:
+        return True
+    if link.direction.name == "MANYTOONE":
+        mapper, holders = link.parent, [record]
+    else:
+        mapper, holders = link.mapper, list(related) if isinstance(related, (list, set)) else [related]
+    fields = [mapper.get_property_by_column(column).key for _, column in link.synchronize_pairs]
+    return any(getattr(holder, field, ...) is None for holder in holders for field in fields)
