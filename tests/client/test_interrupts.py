@@ -18,8 +18,9 @@ import pytest
 
 import pytikv
 from pytikv.introspection.frames import is_interrupt
+from pytikv.model.patterns import GroupCommit
 from pytikv.observe import telemetry
-from pytikv.rt import caller
+from pytikv.rt import caller, forks, locks
 from pytikv.server.storage.latches import Latches
 from tests.support.cases import only
 from tests.support.every_call import CALLS, Clients, prepare, run_now
@@ -248,6 +249,50 @@ def test_an_interrupted_pipelined_commit_has_a_true_outcome(new_place, path):
             if not interrupt.has_come:
                 break
         assert number > 0
+
+
+def held_locks():
+    found = [*forks.owners_with(locks._free), *(one.lock for one in outer_mutexes())]
+    return [lock for lock in found if lock._is_owned()]
+
+
+def outer_mutexes():
+    return [owner for reference in forks._first.copy() if isinstance(owner := reference(), locks.OuterMutex)]
+
+
+async def run_in_group(clients):
+    GroupCommit(clients.db).run(lambda txn: txn.put(b"a", b"1"))
+
+
+@interrupts_calls
+@pytest.mark.own_server("repeats each call dozens of times, and the store plays no part")
+@pytest.mark.parametrize(
+    "names", [["RawClient.increment", "TransactionClient.run"], pytest.param(list(CALLS), marks=pytest.mark.long)]
+)
+def test_an_interrupt_right_after_an_acquisition_leaves_no_lock_held(clients, names, monkeypatch):
+    monkeypatch.setattr(caller, "_GRACE_S", 0.01)
+    monkeypatch.setattr(sys, "unraisablehook", lambda _: None)
+    for use in [run_in_group, *(CALLS[name] for name in names)]:
+        # The first acquisitions are those outside of the runtime, and a long call repeats the later ones.
+        for number in range(25):
+            interrupt = Interrupt(number, KeyboardInterrupt, within=PACKAGE, at_locks=True)
+            with contextlib.suppress(KeyboardInterrupt), interrupt:
+                run_now(use(clients))
+            assert not held_locks(), interrupt.place
+            if not interrupt.has_come:
+                break
+
+
+def test_an_interrupted_call_leaves_the_outer_mutex_around_it_alone():
+    async def interrupted():
+        raise KeyboardInterrupt
+
+    outer = locks.OuterMutex()
+    with contextlib.closing(caller.CallerRuntime()) as rt, outer:
+        with pytest.raises(KeyboardInterrupt):
+            rt.run(interrupted())
+        assert len(held_locks()) == 1
+    assert not held_locks()
 
 
 def test_a_thread_gets_its_latch_although_an_interrupt_kept_it_from_being_woken():

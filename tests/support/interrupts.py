@@ -66,13 +66,20 @@ class Interrupt:
     """Raises an exception in this thread at the given call or end of a call, where Python runs signal handlers.
 
     Only the code of files whose path contains `within` counts. With `is_sent`, the exception comes as from another
-    thread, and not from a signal handler.
+    thread, and not from a signal handler. With `at_locks`, only the moments right after a lock was acquired count.
     """
 
     def __init__(
-        self, number: int, kind: type[BaseException], within: str = "pytikv", *, is_sent: bool = False
+        self,
+        number: int,
+        kind: type[BaseException],
+        within: str = "pytikv",
+        *,
+        is_sent: bool = False,
+        at_locks: bool = False,
     ) -> None:
         self._is_sent = is_sent
+        self._at_locks = at_locks
         self._within = within
         self._left = number
         self._kind = kind
@@ -90,8 +97,7 @@ class Interrupt:
     def _profile(self, frame: FrameType, event: str, function: Any) -> None:
         if event not in ("call", "c_return") or self._within not in frame.f_code.co_filename:
             return
-        if getattr(function, "__name__", "") == "__enter__":
-            # Here Python 3.14 leaks the lock of any `with` statement; see docs/reference/processes.md.
+        if self._at_locks and getattr(function, "__name__", "") not in ("__enter__", "acquire"):
             return
         if event == "call" and not _checks_for_signals(frame):
             return

@@ -24,6 +24,7 @@ from pytikv.errors import InvalidArgument, WrongType
 from pytikv.jobs.arguments import check_executor
 from pytikv.rt import interruptible
 from pytikv.rt.clock import monotonic
+from pytikv.rt.locks import OuterMutex
 from pytikv.types import Timestamp
 
 STEP_EVERY_S: Final = 1.0
@@ -191,7 +192,7 @@ class Job:
         """Called after each unit of work. It may raise an error to abort the run."""
         self._on_progress = on_progress
         self._expected: tuple[Amount, Amount] | None = None
-        self._lock = threading.Lock()
+        self._lock = OuterMutex()
         self._stop = threading.Event()
         self._began = self._expected_at = self._free_at = monotonic()
         self._moved = Amount()

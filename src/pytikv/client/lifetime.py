@@ -30,7 +30,7 @@ from pytikv.observe.state import ClusterStats
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt import forks
 from pytikv.rt.interface import Runtime, Task
-from pytikv.rt.locks import mutex
+from pytikv.rt.locks import OuterMutex
 from pytikv.rt.turns import Turns
 from pytikv.settings.client_config import ClientConfig
 
@@ -157,7 +157,7 @@ class Connection:
         self.backend: Backend | None = backend
         """None after `close`."""
         self._views: weakref.WeakSet[View] = weakref.WeakSet()
-        self._lock = mutex()
+        self._lock = OuterMutex()
         _open.add(self)
         forks.in_child(self, Connection._leave_to_parent)
         self._slow_s = backend.config.slow_log

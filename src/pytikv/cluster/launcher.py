@@ -33,7 +33,7 @@ from pytikv.cluster.report import Pages, add_leaders
 from pytikv.codec.address import split_address
 from pytikv.rt.clock import monotonic
 from pytikv.rt.fault_proxy import FaultProxy
-from pytikv.rt.locks import mutex
+from pytikv.rt.locks import OuterMutex
 from pytikv.settings.documents import to_toml
 
 _PAUSE_S: Final = 0.05
@@ -64,7 +64,7 @@ class Launcher:
         self._pd_config, self._store_config = configs
         self._started: dict[str, float] = {}
         # Several threads may read and change the states of the members.
-        self._changing = mutex()
+        self._changing = OuterMutex()
         self._tls = certificate_files(description.certificates)
         if self._tls:
             write_certificates(description.certificates)

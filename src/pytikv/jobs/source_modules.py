@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import os
 import sys
-import threading
 import types
 from importlib.machinery import ModuleSpec, SourceFileLoader
 from importlib.util import module_from_spec
@@ -13,6 +12,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from pytikv.introspection.import_log import IMPORT_LOG
+from pytikv.rt.locks import OuterMutex
 
 _ATTRIBUTE: Final = "__pytikv_source__"
 
@@ -49,13 +49,13 @@ class ModuleSource(NamedTuple):
         return module
 
 
-_locks: Final[dict[int, threading.RLock]] = {}
+_locks: Final[dict[int, OuterMutex]] = {}
 """One lock for each process id, because a forked child must not wait for a thread of its parent."""
 
 
-def loading_lock() -> threading.RLock:
+def loading_lock() -> OuterMutex:
     """Return the lock that is held while one of these modules is executed or replaced."""
-    return _locks.setdefault(os.getpid(), threading.RLock())
+    return _locks.setdefault(os.getpid(), OuterMutex())
 
 
 def load_module(path: str | Path) -> types.ModuleType:

@@ -40,6 +40,7 @@ from pytikv.jobs.releases import CallerRelease
 from pytikv.jobs.slices import SliceRequest, SliceResult, TimeSlice, Work
 from pytikv.jobs.source_modules import ModuleSource
 from pytikv.rt.clock import monotonic
+from pytikv.rt.locks import OuterMutex
 
 IDLE_S: Final = 10.0
 
@@ -201,7 +202,7 @@ class _ParcelCache:
     """The parcels that this process has unpacked."""
 
     def __init__(self) -> None:
-        self._lock = threading.Lock()
+        self._lock = OuterMutex()
         self._unpacked: dict[str, _Unpacked] = {}
         self._connections = _Connections()
 

@@ -6,13 +6,13 @@ Objects are decoded on every read, so that thousands of them need little memory.
 from __future__ import annotations
 
 import logging
-import threading
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from pytikv.k8s.resource import Resource
+from pytikv.rt.locks import OuterMutex
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -67,7 +67,7 @@ class Cache[R: Resource]:
 
     def __init__(self, kind: type[R], indexes: Mapping[str, Index[R]]) -> None:
         self.kind = kind
-        self._lock = threading.Lock()
+        self._lock = OuterMutex()
         self._entries: dict[Key, _Entry] = {}
         self._indexes = dict(indexes)
         self._found: dict[str, dict[str, set[Key]]] = {name: {} for name in indexes}

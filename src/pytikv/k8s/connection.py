@@ -12,7 +12,6 @@ import ssl
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 from collections.abc import AsyncGenerator, Callable, Generator
 from pathlib import Path
@@ -24,6 +23,7 @@ import msgspec
 from pytikv._version import __version__
 from pytikv.errors import ConfigError
 from pytikv.k8s.kubeconfig import Access, ExecLogin, is_loopback
+from pytikv.rt.locks import OuterMutex
 
 
 class _Login(httpx2.Auth):
@@ -192,7 +192,7 @@ class ExecCredentials:
             raise ConfigError(f"{access.source}: exec has apiVersion {login.api_version!r}; supported: {_VERSIONS}")
         self._access = access
         self._login = login
-        self._lock = threading.Lock()
+        self._lock = OuterMutex()
         self._secrets: Secrets | None = None
 
     def get(self, refused: Secrets | None = None) -> Secrets:

@@ -32,6 +32,7 @@ from pytikv.k8s.v1 import TidbCluster
 from pytikv.k8s.v2 import Cluster
 from pytikv.rt.clock import monotonic
 from pytikv.rt.interface import Runtime, StreamProtocol, Transport
+from pytikv.rt.locks import OuterMutex
 from pytikv.rt.shared import SharedFuture
 from pytikv.rt.tls import TLS, HeldTls, Pems, TlsContext, load_client_tls
 from pytikv.settings.url import DEFAULT_PD_PORT, full_endpoint
@@ -324,7 +325,7 @@ class SecretTls:
         self._pems = self._checked(self._read())
         self.tls = HeldTls(lambda: self._pems)
         # The garbage collector may call `close` in a thread that holds the lock.
-        self._lock = threading.RLock()
+        self._lock = OuterMutex()
         self._is_closed = False
         self._wake = threading.Event()
         self._next_read = SharedFuture[bool]()

@@ -20,7 +20,6 @@ import contextlib
 import ipaddress
 import logging
 import socket
-import threading
 from collections.abc import AsyncGenerator, Coroutine, Sequence
 from typing import Any, Final, NamedTuple
 
@@ -34,6 +33,7 @@ from pytikv.k8s.resources import AsyncResources, Selector
 from pytikv.k8s.transport import AsyncHttp, Request, arguments, refusal, translated
 from pytikv.rt import interruptible
 from pytikv.rt.forks import in_child
+from pytikv.rt.locks import OuterMutex
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -72,7 +72,7 @@ class PortForwarder:
         self._http = AsyncHttp(access)
         self._http.client.event_hooks["response"].append(_read_refusal)
         self._namespace = namespace
-        self._lock = threading.Lock()
+        self._lock = OuterMutex()
         self._ports: dict[tuple[str, int], int] = {}
         self._working: set[tuple[str, int]] = set()
         self._servers: list[asyncio.Server] = []

@@ -32,7 +32,7 @@ from pytikv.observe.few_names import FewNames
 from pytikv.observe.report import MethodStats, Report, StoreStats
 from pytikv.observe.telemetry import CallRecord, Sink
 from pytikv.rt.clock import ambient_clock, monotonic
-from pytikv.rt.locks import mutex
+from pytikv.rt.locks import OuterMutex
 
 KEPT_CALLS: Final = 5_000
 MAX_TURNS: Final = 100
@@ -75,7 +75,7 @@ class _Collector(Sink):
         self.report = Report()
         self._now = ambient_clock.get()
         self._everywhere = everywhere
-        self._lock = mutex()
+        self._lock = OuterMutex()
         self._cpu_before = time.thread_time(), time.process_time()
         self._began = self._from = self._now()
         self._number = 0

@@ -36,7 +36,7 @@ from pytikv._support.interrupts import pass_interrupt
 from pytikv.calls.context import CallContext
 from pytikv.calls.current import current_ambient
 from pytikv.errors import TikvError, TransactionError
-from pytikv.rt.locks import mutex
+from pytikv.rt.locks import OuterMutex
 
 MAX_STEPS: Final = 256
 logger: Final = logging.getLogger("pytikv")
@@ -116,8 +116,8 @@ _on_frame: tuple[Callable[[int], None], ...] = ()
 _is_idle: Callable[[], bool] | None = None
 _listeners: list[Callable[[bool], None]] = []
 _faulty: set[int] = set()
-_lock = mutex()
-_notifying = mutex()
+_lock = OuterMutex()
+_notifying = OuterMutex()
 
 
 class CallRecord:

@@ -50,7 +50,7 @@ from pytikv.observe.telemetry import (
     is_conflict,
     is_retried,
 )
-from pytikv.rt.locks import mutex
+from pytikv.rt.locks import OuterMutex
 
 try:
     from opentelemetry import context as contexts
@@ -340,7 +340,7 @@ def current_ids() -> tuple[str, str] | None:
 # --- on and off, for the process --------------------------------------------------------------------------------------
 
 _on: Tracing | None = None
-_lock = mutex()
+_lock = OuterMutex()
 
 
 def enable(tracer_provider: TracerProvider | None = None) -> Tracing:

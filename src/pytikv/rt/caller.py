@@ -12,8 +12,8 @@ Then the callbacks of `at_call_end` run, and the housekeeper takes over the conn
 * Ctrl-C: the coroutine and its children are cancelled and get a second to clean up, then KeyboardInterrupt is raised.
   A second Ctrl-C ends the wait. An interrupted `poll` keeps all connections. An interrupted direct receive may have
   lost bytes, so that transport is aborted. If Python code was interrupted, all transports of the call are aborted. The
-  thread's context variables are as before the call. The same applies to exceptions of signal handlers and of other
-  threads (`pytikv._support.interrupts`). `gevent.Timeout` also cancels the call.
+  thread's context variables are as before the call, and it owns no mutex. The same applies to exceptions of signal
+  handlers and of other threads (`pytikv._support.interrupts`). `gevent.Timeout` also cancels the call.
 * Fork: in the child every use raises ClientClosed, because sockets and housekeeper belong to the parent. That includes
   the calls of other greenlets, which go on in the child under gevent.
 * Threads: any number may call at the same time. Each has its own loop, and they share the idle transports.
@@ -42,6 +42,7 @@ from pytikv.rt.connecting import open_connection
 from pytikv.rt.forks import FORKED, in_child, is_same_process, notice_fork
 from pytikv.rt.housekeeper import BackgroundTask, Housekeeper, HousekeeperLoop, Rest, is_needed
 from pytikv.rt.interface import Extend, Future, SharedFutureLike, StreamProtocol
+from pytikv.rt.locks import release_leaked
 from pytikv.rt.polling import CallScope, SocketLoop
 from pytikv.rt.sockets import SocketTransport
 from pytikv.rt.tasks import Cancelled, LoopFuture, LoopTask, LoopTimer
@@ -303,6 +304,7 @@ class CallerRuntime:
             raise error.with_traceback(None) from error.__cause__
         except BaseException as error:
             # The exception may have come from anywhere, and at any point.
+            release_leaked(error)
             _restore(before)
             if is_interrupt(error) or may_be_sent(error):
                 # The pool takes a lost connection back only when no variable refers to its owner.

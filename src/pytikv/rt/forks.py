@@ -104,6 +104,12 @@ def in_every_child(action: Callable[[], object]) -> None:
     in_child(action, lambda _: action(), first=True)
 
 
+def owners_with(action: Callable[[Any], object]) -> list[Any]:
+    """Return the objects that still exist, and were passed to `in_child` with `action` and `first`."""
+    owners = [reference() for reference, known in _first.copy().items() if known is action]
+    return [owner for owner in owners if owner is not None]
+
+
 def notice_fork() -> None:
     """Run the actions if this process was forked and they have not run yet. Other threads wait for their end."""
     if is_same_process[0]:

@@ -28,7 +28,7 @@ from typing import Any, Final
 
 from pytikv.errors import ClientClosed
 from pytikv.rt.forks import in_child, notice_fork
-from pytikv.rt.locks import mutex
+from pytikv.rt.locks import OuterMutex, mutex
 from pytikv.rt.polling import CallScope, Pollable, SocketLoop
 from pytikv.rt.readiness import Waker
 from pytikv.rt.sockets import SocketTransport
@@ -143,7 +143,7 @@ class Housekeeper:
         self.tasks: set[BackgroundTask] = set()
         self.idle: dict[SocketTransport, bool] = {}
         self._enter_thread: Callable[[SocketLoop], None] | None = enter_thread
-        self._start_lock = threading.Lock()
+        self._start_lock = OuterMutex()
         self._thread: threading.Thread | None = None
         self.is_watching = False
         """Whether idle transports will be parked without a call of `watch`."""
@@ -363,7 +363,7 @@ class Rest:
 
     def __init__(self, housekeeper: Housekeeper) -> None:
         self._housekeeper = housekeeper
-        self._lock = mutex()
+        self._lock = OuterMutex()
         self._calls = 0
         self._gate: threading.Lock | None = None
 

@@ -23,7 +23,6 @@ turn. Otherwise the first task would flush alone, and all others would wait for 
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Awaitable, Callable, Coroutine, Hashable
 from contextvars import ContextVar
 from functools import partial
@@ -33,79 +32,78 @@ from typing import Any, Final, cast
 from pytikv._support.interrupts import pass_interrupt
 from pytikv.errors import ClientClosed
 from pytikv.rt.interface import Runtime
+from pytikv.rt.locks import mutex
 from pytikv.rt.timers import LazyTimer
 from pytikv.rt.tracebacks import to_keep
 
-_PENDING: Final = 0
-_RESULT: Final = 1
-_ERROR: Final = 2
-
 
 class SharedFuture[T]:
-    """A value or error, set once by any thread. Wait for it with `Runtime.wait`."""
+    """A value or error, set once by any thread. Wait for it with `Runtime.wait`.
 
-    __slots__ = ("_lock", "_state", "_value", "_wakers")
+    It needs no lock, because each change is a single operation on a list or a dict.
+    """
+
+    __slots__ = ("_outcomes", "_wakers")
 
     def __init__(self) -> None:
-        self._lock = threading.Lock()
-        self._state = _PENDING
-        self._value: Any = None
-        self._wakers: list[Callable[[], None]] = []
+        self._outcomes: list[tuple[Any, BaseException | None]] = []
+        """The value and the error. If several threads set the future at once, the first entry counts."""
+        self._wakers: dict[Callable[[], None], None] = {}
 
     def done(self) -> bool:
         """Return whether the future has a value or an error."""
-        return self._state != _PENDING
+        return bool(self._outcomes)
 
     def result(self) -> T:
         """Return the value or raise the error. Raises RuntimeError if not done."""
-        if self._state == _RESULT:
-            return cast("T", self._value)
-        if self._state == _ERROR:
-            raise self._value
-        raise RuntimeError("the shared future is not done")
+        if not self._outcomes:
+            raise RuntimeError("the shared future is not done")
+        if self._outcomes[0][1] is not None:
+            raise self._outcomes[0][1]
+        return cast("T", self._outcomes[0][0])
 
     def set_result(self, result: T) -> bool:
         """Set the value and wake all waiters. Return False, without effect, if already done."""
-        return self._set(_RESULT, result)
+        return self._set((result, None))
 
     def set_exception(self, error: BaseException) -> bool:
         """Set an error, which every waiter raises. Return False, without effect, if already done."""
-        return self._set(_ERROR, error)
+        return self._set((None, error))
 
     def add_waker(self, waker: Callable[[], None]) -> bool:
         """Call `waker` when done, from the thread that sets the value. Return False if already done.
 
-        It is called once, or twice if Ctrl-C interrupts the first call.
+        It is called once, or twice if Ctrl-C interrupts the first call. If the value is being set right now, it may be
+        called although the result is False.
         """
-        with self._lock:
-            if self._state:
-                return False
-            self._wakers.append(waker)
-            return True
+        # In this order, either the setter finds the waker or the test finds the value.
+        self._wakers[waker] = None
+        if self._outcomes:
+            self.remove_waker(waker)
+            return False
+        return True
 
     def remove_waker(self, waker: Callable[[], None]) -> None:
         """Remove `waker`. It may still be called if the value is being set right now."""
-        with self._lock:
-            if waker in self._wakers:
-                self._wakers.remove(waker)
+        self._wakers.pop(waker, None)
 
-    def _set(self, state: int, value: Any) -> bool:
-        wakers: list[Callable[[], None]] = []
+    def _set(self, outcome: tuple[Any, BaseException | None]) -> bool:
+        if self._outcomes:
+            return False
         try:
-            with self._lock:
-                if self._state:
-                    return False
-                self._value = value
-                # The state is set after the value, because readers check the state without the lock.
-                self._state = state
-                wakers, self._wakers = self._wakers, wakers
-            while wakers:
-                wakers[0]()
-                del wakers[0]
-        finally:
+            self._outcomes.append(outcome)
+            return self._wake_if_first(outcome)
+        except BaseException:
             # Ctrl-C must not leave a waiter asleep.
-            for waker in wakers:
-                waker()
+            self._wake_if_first(outcome)
+            raise
+
+    def _wake_if_first(self, outcome: object) -> bool:
+        if not self._outcomes or self._outcomes[0] is not outcome:
+            return False
+        for waker in self._wakers.copy():
+            waker()
+            self._wakers.pop(waker, None)
         return True
 
 
@@ -146,7 +144,7 @@ class SingleFlight:
 
     def __init__(self, rt: Runtime) -> None:
         self._rt = rt
-        self._lock = threading.Lock()
+        self._lock = mutex()
         self._flights: dict[Hashable, SharedFuture[Any]] = {}
 
     async def run[T](self, key: Hashable, factory: Callable[[], Coroutine[Any, Any, T]], deadline: float) -> T:
@@ -248,7 +246,7 @@ class Combiner[Item, Result]:
         self._flush = flush
         self._max_batch = max_batch
         self._keeps_time = keeps_time
-        self._lock = threading.Lock()
+        self._lock = mutex()
         # The entries are kept by their turns, the oldest first. A caller that leaves removes its entry.
         self._waiting: dict[Any, _Entry[Item]] = {}
         self._batch: dict[Any, _Entry[Item]] = {}

@@ -16,11 +16,11 @@ from __future__ import annotations
 import dataclasses
 import logging
 import os
-import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, Protocol
 
 from pytikv.errors import ConfigError
+from pytikv.rt.locks import OuterMutex
 
 if TYPE_CHECKING:
     import ssl
@@ -88,7 +88,7 @@ class FileTlsContext:
         self._require_client_cert = require_client_cert
         self.server_name = server_name
         """The name to verify, or None for the host connected to."""
-        self._lock = threading.Lock()
+        self._lock = OuterMutex()
         self._seen = self._fingerprint()
         self._context = self._build()
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-import threading
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, Literal, cast
 
@@ -28,6 +27,7 @@ from pytikv.backup.store.stores import open_store
 from pytikv.backup.waves import reiterable
 from pytikv.client.base import ConnectTarget
 from pytikv.errors import InvalidArgument, format_key
+from pytikv.rt.locks import OuterMutex
 from pytikv.types import EVERYTHING, KeyRange, Timestamp
 
 MAX_PROBLEMS: Final = 100
@@ -188,7 +188,7 @@ class _Check:
         self._subject = subject
         self._sides = sides
         self.job = job
-        self._lock = threading.Lock()
+        self._lock = OuterMutex()
         self._problems: list[str] = []
         self._count = 0
         self._on_problem = on_problem

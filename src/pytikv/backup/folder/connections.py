@@ -19,6 +19,7 @@ import fsspec  # type: ignore[import-untyped]  # it has no annotations
 
 from pytikv.backup.folder.s3 import S3FileSystem
 from pytikv.rt import interruptible
+from pytikv.rt.locks import OuterMutex
 
 TIMEOUT_S: Final = 60.0
 """The timeout of one request, before the allowance for transferring its data."""
@@ -54,7 +55,7 @@ class GuardedFileSystem:
     def __init__(self, url: str, options: Mapping[str, Any]) -> None:
         self._url = url
         self._options = options
-        self._lock = threading.Lock()
+        self._lock = OuterMutex()
         self._connection: _Connection | None = None
         self.root: str = self._run(lambda connection: connection.root)
         self.async_impl: bool = self._run(lambda connection: connection.fs.async_impl)

@@ -10,7 +10,6 @@ import contextlib
 import heapq
 import itertools
 import sqlite3
-import threading
 from collections.abc import Iterable, Iterator
 from itertools import groupby
 from operator import itemgetter
@@ -22,6 +21,7 @@ from pytikv.backup.format.logs import Write
 from pytikv.backup.format.parts import CATALOG_START, Block
 from pytikv.backup.spans import Span
 from pytikv.client.pages import Pair
+from pytikv.rt.locks import OuterMutex
 
 LastChange = tuple[bytes, bytes | None]
 """A key with its value, or with None if it was deleted."""
@@ -34,7 +34,7 @@ class Overlay:
     """The last change of each key. Threads may share it. Raises BackupError if its file cannot be written."""
 
     def __init__(self) -> None:
-        self._lock = threading.Lock()
+        self._lock = OuterMutex()
         # A database without a name is a file that no other process sees, and that is gone when it is closed.
         self._db = sqlite3.connect("", check_same_thread=False)
         with self._using() as db:

@@ -8,7 +8,6 @@ marker, the manifest and the report.
 from __future__ import annotations
 
 import contextlib
-import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Sequence
 from typing import Any, Final, Protocol, Self
@@ -24,6 +23,7 @@ from pytikv.jobs.parts import JobPart, Label, Record
 from pytikv.jobs.pools import check_workers_blocking, shares_memory
 from pytikv.jobs.slices import TimeSlice
 from pytikv.rt.clock import monotonic
+from pytikv.rt.locks import OuterMutex
 
 Steps = Generator[BlockOutcome]
 Pass = Callable[[Sequence[Store], Piece], Steps]
@@ -54,7 +54,7 @@ class _Work:
         self._stores = stores
         self._pauses = pauses
         self._paused: dict[int, Steps] = {}
-        self._lock = threading.Lock()
+        self._lock = OuterMutex()
         self._stack = contextlib.ExitStack()
 
     def __reduce__(self) -> tuple[Any, ...]:

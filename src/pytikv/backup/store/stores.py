@@ -31,6 +31,7 @@ from pytikv.errors import (
     format_key,
 )
 from pytikv.rt.clock import monotonic
+from pytikv.rt.locks import OuterMutex
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import parse_target
 from pytikv.types import EVERYTHING, KeyRange, Timestamp
@@ -100,8 +101,8 @@ class Store:
 
     def __init__(self, target: ConnectTarget, stack: contextlib.ExitStack) -> None:
         self._stack = stack
-        self._connecting = threading.Lock()
-        self.large_reads = threading.Lock()
+        self._connecting = OuterMutex()
+        self.large_reads = OuterMutex()
         self.large_writes = threading.Semaphore(LARGE_AT_ONCE)
         self._clients: dict[Kind, RawClient | TransactionClient] = {}
         self._only: Kind | None = None

@@ -26,7 +26,7 @@ from typing import Final, NamedTuple
 from pytikv._support.signals import longest_block_s
 from pytikv.client.watch.changes import RESTORE_SOURCE, Change
 from pytikv.client.watch.matcher import Version, size_of
-from pytikv.rt.locks import mutex
+from pytikv.rt.locks import OuterMutex
 from pytikv.rt.shared import SharedFuture
 from pytikv.types import MAX_TIMESTAMP, Timestamp
 
@@ -103,7 +103,7 @@ class Inbox:
         self._on_empty = on_empty
         self._ordered = ordered
         self._is_log = is_log
-        self._lock = mutex()
+        self._lock = OuterMutex()
         self._batches: deque[Batch] = deque()
         self._arrival: SharedFuture[None] | None = None
         self._is_sealed = False

@@ -21,6 +21,7 @@ from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamil
 
 from pytikv.observe.followers import RUNNING
 from pytikv.observe.state import ClusterStats, look
+from pytikv.rt.locks import OuterMutex
 
 REFRESH_S: Final = 1.0
 _BREAKER: Final = {"closed": 0, "half_open": 1, "open": 2}
@@ -174,7 +175,7 @@ class SharedGauges:
 
     def forget(self) -> None:
         """Start with nothing written, also in a forked child."""
-        self._lock = threading.Lock()
+        self._lock = OuterMutex()
         self._written: Values = {figure: {} for figure in _ALL}
         self._is_due = False
 

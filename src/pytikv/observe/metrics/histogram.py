@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import math
 import os
-import threading
 import time
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
@@ -24,6 +23,7 @@ from prometheus_client.samples import Exemplar
 from prometheus_client.utils import floatToGoString
 
 from pytikv.errors import ConfigError
+from pytikv.rt.locks import mutex
 
 FULL: Final = 512
 """A cell counts its values when about this many have accumulated."""
@@ -41,7 +41,7 @@ class Cell(list[float]):
         self._counts = [0] * len(self._bounds)
         self._sum = 0.0
         self._exemplars: dict[int, Exemplar] = {}
-        self._lock = threading.Lock()
+        self._lock = mutex()
 
     def mark(self, value: float, trace_id: str) -> None:
         """Set the exemplar of the bucket that contains `value`."""

@@ -37,7 +37,7 @@ from pytikv.observe.redaction import without_keys
 from pytikv.observe.tables import METHOD_PREFIX
 from pytikv.observe.telemetry import RUN, CallRecord, CallStep, RunRecord, Sink, ids_of
 from pytikv.rt.forks import in_child, notice_fork
-from pytikv.rt.locks import mutex
+from pytikv.rt.locks import OuterMutex
 
 _CONFLICTS: Final = frozenset(
     {
@@ -282,7 +282,7 @@ def _mark(cell: Cell | SharedCell, seconds: float, record: CallRecord) -> None:
 # --- the metrics of each registry -------------------------------------------------------------------------------------
 
 _by_registry: weakref.WeakKeyDictionary[CollectorRegistry, Metrics] = weakref.WeakKeyDictionary()
-_lock = mutex()
+_lock = OuterMutex()
 
 
 def install(registry: CollectorRegistry | None = None, *, buckets: Iterable[float] | None = None) -> Metrics:

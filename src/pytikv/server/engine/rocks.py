@@ -440,7 +440,7 @@ class GroupCommit:
         StorageError."""
         self._flush = flush
         self._written = written
-        self._mutex = threading.Lock()
+        self._mutex = mutex()
         self._waiting: dict[_Waiter, None] = {}
         """The threads that sleep, in the order of their arrival."""
         self._leader: _Waiter | None = None

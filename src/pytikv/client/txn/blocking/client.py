@@ -25,6 +25,7 @@ from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.retries.arguments import NOT_GIVEN, check_keywords, plain_result, shows_none
 from pytikv.client.txn.retries.attempts import Attempts
 from pytikv.errors import WrongType
+from pytikv.rt.locks import release_leaked
 from pytikv.types import Timestamp
 
 if TYPE_CHECKING:
@@ -68,10 +69,15 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
                     if not tries.failed(error, core) or not rt.run(tries.wait(error)):
                         raise
         except BaseException as error:
+            release_leaked(error)
             tries.note_raised(error)
             raise
         finally:
-            tries.end()
+            try:
+                tries.end()
+            except BaseException as error:
+                release_leaked(error)
+                raise
 
     def with_options(
         self,

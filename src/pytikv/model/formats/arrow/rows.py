@@ -21,7 +21,7 @@ from pytikv.model.queries.planning.plans import QueryPlan
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.dispatch import reader_of
 from pytikv.rt.clock import monotonic
-from pytikv.rt.locks import mutex
+from pytikv.rt.locks import OuterMutex
 
 if TYPE_CHECKING:
     from pytikv.model.formats.arrow.batches import BatchPages
@@ -161,7 +161,7 @@ class ExportedBatches(Iterator[Any]):
 
     def __init__(self, batches: Iterator[Any]) -> None:
         self._batches = batches
-        self._lock = mutex()
+        self._lock = OuterMutex()
         self._failure: str | None = None
         _unfinished[id(self)] = self
 
@@ -186,8 +186,8 @@ class ExportedBatches(Iterator[Any]):
 
     def wait(self, timeout_s: float) -> None:
         """Wait for the batch that is being read, if any."""
-        if self._lock.acquire(timeout=timeout_s):
-            self._lock.release()
+        if self._lock.lock.acquire(timeout=timeout_s):
+            self._lock.lock.release()
 
 
 _unfinished: Final[weakref.WeakValueDictionary[int, ExportedBatches]] = weakref.WeakValueDictionary()

@@ -43,7 +43,7 @@ from pytikv.model.patterns.group_commit.queue import Group, Limits, Member, Queu
 from pytikv.observe.redaction import containing, quote_error
 from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.forks import in_child, notice_fork
-from pytikv.rt.locks import mutex
+from pytikv.rt.locks import mutex, release_leaked
 
 
 class _QueueKey(NamedTuple):
@@ -112,8 +112,12 @@ class GroupCommit:
             return cast("T", self._run_async(fn, args, key))
         notice_fork()
         call = Call(self._db, fn, args, self._limits)
-        with self._queued(call, _queue_key(key)) as queue:
-            return cast("T", call.run_alone() if queue is None else call.run_in_thread(queue, runtime_of(self._db)))
+        try:
+            with self._queued(call, _queue_key(key)) as queue:
+                return cast("T", call.run_alone() if queue is None else call.run_in_thread(queue, runtime_of(self._db)))
+        except BaseException as error:
+            release_leaked(error)
+            raise
 
     async def _run_async(self, fn: Callable[..., Any], args: tuple[Any, ...], key: Hashable) -> Any:
         notice_fork()
