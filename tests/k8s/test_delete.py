@@ -10,7 +10,7 @@ import pytest
 from typer.testing import CliRunner
 
 from pytikv.errors import ConfigError, InvalidArgument
-from pytikv.k8s import Cluster, Forbidden, NotFound, OperatorClient, TidbCluster
+from pytikv.k8s import AlreadyExists, Cluster, Forbidden, NotFound, OperatorClient, TidbCluster
 from pytikv.k8s.resource import PersistentVolume, PersistentVolumeClaim
 from pytikv.tools.cli.app import app
 from tests.support.kube.api_server import ApiServer
@@ -88,7 +88,7 @@ def test_v1_deletes_only_its_own_claims_and_only_on_request(k8s: OperatorClient)
     for claim, labels in (own | others).items():
         add_volume(k8s, claim, labels, None)
     for delete_data, left in ((False, own | others), (True, others)):
-        k8s.create_tikv_cluster("orders")
+        k8s.create_tikv_cluster("orders", reuse_volumes=True)
         volumes = [{"name": "raft", "storageSize": "1Gi"}]
         k8s.resources(TidbCluster).patch("orders", {"spec": {"tikv": {"storageVolumes": volumes}}})
         k8s.delete("orders", delete_data=delete_data)
@@ -113,12 +113,33 @@ def test_v1_deletes_nothing_without_permission_to_delete_the_claims(
     assert len(k8s.clusters()) == 1
 
 
-def test_a_new_cluster_warns_of_the_old_data(k8s: OperatorClient, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_new_cluster_starts_on_kept_volumes_only_on_request(k8s: OperatorClient) -> None:
     add_volume(k8s, "tikv-orders-tikv-4", of_v1("orders", "tikv"), None)
+    with pytest.raises(InvalidArgument, match=r"claims tikv-orders-tikv-4\. .* pass reuse_volumes=True"):
+        k8s.create_tikv_cluster("orders", version="v6.5.12")
+    assert k8s.clusters() == []
     k8s.create_tikv_cluster("other")
-    assert caplog.text == ""
+    k8s.create_tikv_cluster("orders", reuse_volumes=True)
+    with pytest.raises(AlreadyExists):
+        k8s.create_tikv_cluster("orders")
+    # The claim stays for a while after its deletion.
+    k8s.delete("orders", delete_data=True)
     k8s.create_tikv_cluster("orders")
-    assert "tikv-orders-tikv-4" in caplog.text
+
+
+def test_the_command_needs_the_option_if_it_may_not_look_for_kept_volumes(
+    api: ApiServer, k8s: OperatorClient, tmp_path: Path
+) -> None:
+    def fault(request: str) -> dict[str, Any] | None:
+        return {"code": 403} if "persistentvolumeclaims" in request else None
+
+    with FlakyFront(api, fault) as front:
+        words = ["k8s", "create", "orders", "--kubeconfig", str(front.kubeconfig(tmp_path, k8s.namespace))]
+        refused = CliRunner().invoke(app, words)
+        assert (refused.exit_code, k8s.clusters()) == (1, [])
+        assert "add --reuse-volumes" in refused.stderr
+        assert CliRunner().invoke(app, [*words, "--reuse-volumes"]).exit_code == 0
+    assert len(k8s.clusters()) == 1
 
 
 @pytest.mark.long(after=1)

@@ -181,6 +181,7 @@ class OperatorClient:
         operator: Generation | None = None,
         api_version: int | None = None,
         overrides: Mapping[str, Any] | None = None,
+        reuse_volumes: bool = False,
     ) -> ClusterState:
         """Create a cluster of PD and TiKV. Use `wait_ready` to wait until the cluster serves requests.
 
@@ -198,6 +199,8 @@ class OperatorClient:
                 keyspaces, and keeps raw and transactional data apart. None: that of `tikv_config`, otherwise 1.
             overrides: JSON merge patch for the new TidbCluster, such as requests for CPU and memory, which it has none
                 of by default. With operator v2, one patch each under the keys `Cluster`, `PDGroup` and `TiKVGroup`.
+            reuse_volumes: with operator v1, start on the volumes that a deleted cluster of this name has left. Without
+                it, such volumes raise InvalidArgument, and the call needs the right to list the volume claims.
         """
         return drive(
             self._core.create_tikv_cluster(
@@ -214,6 +217,7 @@ class OperatorClient:
                 operator=operator,
                 api_version=api_version,
                 overrides=overrides,
+                reuse_volumes=reuse_volumes,
             )
         )
 

@@ -165,6 +165,7 @@ class AsyncOperatorClient:
         operator: Generation | None = None,
         api_version: int | None = None,
         overrides: Mapping[str, Any] | None = None,
+        reuse_volumes: bool = False,
     ) -> ClusterState:
         """Create a cluster of PD and TiKV. Use `wait_ready` to wait until the cluster serves requests.
 
@@ -182,6 +183,8 @@ class AsyncOperatorClient:
                 keyspaces, and keeps raw and transactional data apart. None: that of `tikv_config`, otherwise 1.
             overrides: JSON merge patch for the new TidbCluster, such as requests for CPU and memory, which it has none
                 of by default. With operator v2, one patch each under the keys `Cluster`, `PDGroup` and `TiKVGroup`.
+            reuse_volumes: with operator v1, start on the volumes that a deleted cluster of this name has left. Without
+                it, such volumes raise InvalidArgument, and the call needs the right to list the volume claims.
         """
         operators = await self._installed()
         chosen = operators[0] if operator is None else next((o for o in operators if o.generation == operator), None)
@@ -203,6 +206,7 @@ class AsyncOperatorClient:
             tikv_config=tikv_config,
             api_version=api_version,
             overrides={} if overrides is None else checked_overrides(overrides),
+            reuse_volumes=reuse_volumes,
         )
         for other in operators:
             if other is not chosen and await self._takes_name(other, name):

@@ -116,18 +116,32 @@ class OperatorV1(Operator):
         if plan.tls:
             spec.tls_cluster.enabled = True
         cluster = overridden(TidbCluster.named(plan.name, spec=spec), plan.overrides, plan)
-        old: list[str] = []
-        # Creating a cluster needs no rights for claims.
-        with contextlib.suppress(TikvError):
-            old = await self._claims(cluster)
+        if not plan.reuse_volumes:
+            await self._refuse_kept_volumes(cluster)
         await self._resources(TidbCluster).create(cluster)
-        if old:
-            logger.warning(
-                "cluster %r starts with the data of a deleted cluster, in the claims %s; it needs that cluster's "
-                "version, API version, and number of members and stores",
-                plan.name,
-                ", ".join(old),
-            )
+
+    async def _refuse_kept_volumes(self, cluster: TidbCluster) -> None:
+        """Raise InvalidArgument if the pods of a new cluster would mount the volumes of a deleted cluster."""
+        try:
+            kept = await self._claims(cluster)
+        except Forbidden as error:
+            raise Forbidden(
+                f"cluster {cluster.name!r} was not created, because the check for the volumes of a deleted cluster "
+                f"was refused: {error}. To create it without this check, pass reuse_volumes=True",
+                status=error.status,
+                reason=error.reason,
+            ) from error
+        if not kept:
+            return
+        with contextlib.suppress(NotFound):
+            await self._resources(TidbCluster).get(cluster.name)
+            # The claims belong to an existing cluster, so `create` raises AlreadyExists.
+            return
+        raise InvalidArgument(
+            f"cluster {cluster.name!r} was not created, because it would start with the data of a deleted cluster, "
+            f"in the volume claims {', '.join(kept)}. To use that data, give the deleted cluster's version, API "
+            "version and number of members and stores, and pass reuse_volumes=True. Otherwise choose another name"
+        )
 
     async def scale(self, name: str, pd: int | None, tikv: int | None) -> None:
         cluster = await self._resources(TidbCluster).get(name)
@@ -179,7 +193,8 @@ class OperatorV1(Operator):
             f"{_COMPONENT} in (pd,tikv,tiflash,tidb,ticdc,pump),!pingcap.com/cluster"
         )
         claims = await self._resources(PersistentVolumeClaim).list(labels=labels)
-        return [claim.name for claim in claims if _is_of_pod(claim, cluster)]
+        # No new pod can mount a claim that is being deleted.
+        return [claim.name for claim in claims if _is_of_pod(claim, cluster) and not claim.metadata.deletion_timestamp]
 
 
 def _check_images(cluster: TidbCluster) -> None:

@@ -43,6 +43,7 @@ class ClusterPlan:
     tikv_config: Settings
     api_version: int | None
     overrides: Mapping[str, Any]
+    reuse_volumes: bool = False
 
 
 def checked_overrides(overrides: object) -> dict[str, Any]:

@@ -59,6 +59,7 @@ _IN_PYTHON: tuple[tuple[str, str], ...] = (
     (r"Raise buffer_bytes", "Raise --buffer-bytes"),
     (r"pass ordered=False", "add --unordered"),
     (r"start_ts (\d+) (looks like|is in the future)", r"--from \1 \2"),
+    (r"pass reuse_volumes=True", "add --reuse-volumes"),
     (r"pass any_version=True", "add --any-version"),
     (r"(as a change): read a new snapshot and watch from .*", r"\1: leave out --from to watch from now"),
     (r"read a new snapshot and watch from .*", "these changes are gone; leave out --from to watch from now"),

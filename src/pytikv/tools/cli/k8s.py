@@ -161,6 +161,10 @@ class SpecFlags:
             metavar="FILE", description="YAML or JSON merge patch for the cluster; with operator v2, one for each kind."
         ),
     ] = None
+    reuse_volumes: Annotated[
+        bool,
+        typer.Option("--reuse-volumes", description="Start on the kept volumes of a deleted cluster of this name."),
+    ] = False
 
 
 @command("pytikv k8s create orders -n shop --api-version 2 --wait", "pytikv k8s create orders --tls")
