@@ -5,7 +5,8 @@ batches are pending. A repeated key stops the import before its batch is sent. W
 for the earlier batches that share a key with it.
 
 `acknowledged` is the largest number for which *all* rows up to it were written or reported as bad. `--skip
-acknowledged` resumes the import there. Some later rows may have been written too, and writing them again does no harm.
+acknowledged` resumes the import there. Some later rows may have been written too, and the resumed import writes them
+again.
 
 An import stops early after a bad row (with `stop_on_bad_row`), more than `max_bad` bad rows, a database error, or
 Ctrl-C. It then sends nothing more, waits for the running batches, and returns its report instead of raising. A second
@@ -22,15 +23,21 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor, wait
+from typing import TYPE_CHECKING, Final
 
 from pytikv._support.signals import handling
 from pytikv.calls.outcome import settle
-from pytikv.errors import BatchError, InvalidArgument, Outcome, TikvError
+from pytikv.errors import BatchError, ConfigError, InvalidArgument, Outcome, TikvError, UnsupportedByServer, format_key
 from pytikv.files.readers import BadRow, Row
 from pytikv.files.spilling import DuplicateCounter
 
+if TYPE_CHECKING:
+    from pytikv.client.raw.blocking import RawClient
+
 BadRows = list[BadRow]
-PutBatch = Callable[[Mapping[bytes, bytes] | list[tuple[bytes, bytes, int | None]]], None]
+Write = tuple[bytes, bytes, int | None]
+"""A key, its value, and its TTL in seconds."""
+PutBatch = Callable[[Mapping[bytes, bytes] | list[Write]], None]
 """Like `batch_put` of a raw client."""
 
 
@@ -288,9 +295,7 @@ def _repeated_key(line: int) -> InvalidArgument:
     return InvalidArgument(f"line {line} has the key of an earlier row: remove one of them, or pass keep_last=True")
 
 
-def _with_ttls(
-    pairs: Mapping[bytes, bytes], expires: Mapping[bytes, int], now: int
-) -> list[tuple[bytes, bytes, int | None]]:
+def _with_ttls(pairs: Mapping[bytes, bytes], expires: Mapping[bytes, int], now: int) -> list[Write]:
     # A key may have expired while its batch was waiting.
     return [(key, value, max(1, expires[key] - now) if expires[key] else None) for key, value in pairs.items()]
 
@@ -320,3 +325,58 @@ class _StopSignal:
         self.seen = True
         if self._reading or self.urgent:
             raise KeyboardInterrupt
+
+
+# --- lost responses ---------------------------------------------------------------------------------------------------
+# A batch whose response was lost may have been applied, and an application may have changed its keys since. Sending the
+# batch again would undo those changes. So the import reads the keys, and writes only those that are missing.
+
+_ATTEMPTS: Final = 5
+
+
+def put_once(client: RawClient, batch: Mapping[bytes, bytes] | list[Write]) -> None:
+    """Like `client.batch_put`, but complete the batch after a lost response, without overwriting any key."""
+    sent_at = time.monotonic()
+    try:
+        client.batch_put(batch)
+    except BatchError as error:
+        # A forwarded write may still arrive, so its error is not retryable.
+        if not all(why.retryable and why.outcome is Outcome.UNDETERMINED for why in error.failed.values()):
+            raise
+        writes = batch if isinstance(batch, list) else [(key, value, None) for key, value in batch.items()]
+        _complete(client, [write for write in writes if write[0] in error.failed], sent_at)
+
+
+def _complete(client: RawClient, writes: list[Write], sent_at: float) -> None:
+    """Run `_add_missing` until it has had all its responses. Every error has the outcome UNDETERMINED."""
+    for attempts_left in reversed(range(_ATTEMPTS)):
+        try:
+            return _add_missing(client, writes, sent_at)
+        except TikvError as error:
+            if not (attempts_left and error.retryable and error.outcome is Outcome.UNDETERMINED):
+                settle(error, 1)
+                raise
+
+
+def _add_missing(client: RawClient, writes: list[Write], sent_at: float) -> None:
+    """Write the keys that do not exist. Raises TikvError at a key that has another value or expiry time."""
+    found = client.batch_get([key for key, _, _ in writes])
+    for key, value, ttl in writes:
+        if key not in found:
+            swap = client.compare_and_swap(key, None, value, ttl)
+            if not swap.swapped:
+                found[key] = swap.previous or b""
+    # An equal value may be older than the import, and then it lacks the imported TTL.
+    ttls: dict[bytes, int | None] = {}
+    with contextlib.suppress(UnsupportedByServer, ConfigError):
+        ttls = client.batch_get_ttl(list(found))
+    # Stores count in whole seconds.
+    slack_s = time.monotonic() - sent_at + 1
+    for key, value, ttl in writes:
+        left = ttls.get(key, ttl)
+        has_ttl = left == ttl if left is None or ttl is None else abs(ttl - left) <= slack_s
+        if found.get(key, value) != value or not has_ttl:
+            raise TikvError(
+                f"the response to a batch was lost, and its key {format_key(key)} has another value or expiry time, "
+                "which may be newer than the batch. The import has left that key as it is, but resuming overwrites it"
+            )

@@ -6,8 +6,9 @@ import contextlib
 import dataclasses
 import os
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Literal
+from typing import Annotated, Any, Literal
 
 import typer
 
@@ -17,7 +18,7 @@ from pytikv.files.dialects import DialectOptions
 from pytikv.files.formats import WORKBOOKS, input_format
 from pytikv.files.opening import check_encoding
 from pytikv.files.raw_export import Checkpoint, dump, pair_writer
-from pytikv.files.raw_import import Loader, LoadOptions, LoadReport
+from pytikv.files.raw_import import Loader, LoadOptions, LoadReport, put_once
 from pytikv.files.readers import BadRow, PairOptions, Row, Source, guess_format, open_source, read_rows, sheet_rows
 from pytikv.files.row_digest import RowDigest
 from pytikv.files.template import ENCODINGS
@@ -29,9 +30,6 @@ from pytikv.tools.cli.file_options import FORMAT, CsvFlags, InputFlags, delimite
 from pytikv.tools.cli.options import DEFAULT_URL, EncodingOption, JsonOption, UrlOption, command
 from pytikv.tools.cli.pairs import has_ttl, note_transactional_data, scan_selected, timed
 from pytikv.tools.cli.session import raw_client
-
-if TYPE_CHECKING:
-    from pytikv import RawClient
 
 OnBad = Literal["stop", "skip"]
 EncodingsOption = Annotated[
@@ -93,8 +91,8 @@ def import_(
 ) -> None:
     """Write the rows of a CSV or JSON file or a workbook into the store.
 
-    After Ctrl-C, the command prints how to resume. A batch whose response is lost is sent again, unless the URL has
-    ?retry_lost_writes=false.
+    After Ctrl-C, the command prints how to resume. If the response to a batch is lost, the command adds the keys that
+    are missing, and stops with exit code 4 if a key has another value.
     """
     sheet, resume = reading.sheet, reading.resume
     written, charset = _encodings(encoding or [])
@@ -164,7 +162,7 @@ def _load(
     if checkpoint is not None:
         rows = digest.of_rows(rows, _content)
     with (
-        _importing_client(url) as client,
+        raw_client(url) as client,
         output.task(name, known=bool(origin.size_bytes), total=origin.size_bytes) as update,
     ):
         if checkpoint is not None:
@@ -181,7 +179,7 @@ def _load(
             if checkpoint is not None and report.acknowledged >= options.skip:
                 checkpoint.save(report.acknowledged, digest.at(report.acknowledged), now=now)
 
-        report = Loader(client.batch_put, options, progress=progress).run(rows)
+        report = Loader(partial(put_once, client), options, progress=progress).run(rows)
     if not report.complete:
         save(report, now=True)
     elif checkpoint is not None:
@@ -192,19 +190,6 @@ def _load(
 def _content(row: Row | BadRow) -> bytes:
     assert isinstance(row, Row)
     return b"%d %d %b%b" % (row.expires, len(row.key), row.key, row.value)
-
-
-def _importing_client(url: str) -> RawClient:
-    """Connect a client that resends a batch after a lost response, unless the user has set `retry_lost_writes`.
-
-    An import overwrites its keys whatever they hold, so writing a batch twice has the result of one later write.
-    """
-    from pytikv.client.base import gathered_config
-
-    _, gathered = gathered_config(url, {})
-    if "retry_lost_writes" in gathered.sources:
-        return raw_client(url)
-    return raw_client(url, retry_lost_writes=True)
 
 
 def _rows(opened: Source, source: PairOptions, given: DialectOptions) -> Iterator[Row | BadRow]:
