@@ -136,6 +136,7 @@ nav:
       - Rules and limits:
           - Transactions: reference/transactions.md
           - Queries: reference/queries.md
+          - Kinds of record: reference/record-kinds.md
           - File formats: reference/files.md
           - Forks, signals, imports: reference/processes.md
           - Performance: reference/performance.md

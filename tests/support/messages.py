@@ -2,12 +2,20 @@
 
 import re
 
-from google.protobuf import descriptor_pb2, descriptor_pool, duration_pb2, message_factory, struct_pb2, timestamp_pb2
+from google.protobuf import (
+    descriptor_pb2,
+    descriptor_pool,
+    duration_pb2,
+    message_factory,
+    struct_pb2,
+    timestamp_pb2,
+    wrappers_pb2,
+)
 
 Proto = descriptor_pb2.FieldDescriptorProto
 
 _FIELD = re.compile(r"(?:(optional|repeated|required|oneof \w+) )?(map<\w+, ?[\w.]+>|[\w.]+) (\w+) ?= ?(\d+)")
-_WELL_KNOWN = (timestamp_pb2, duration_pb2, struct_pb2)
+_WELL_KNOWN = (timestamp_pb2, duration_pb2, struct_pb2, wrappers_pb2)
 
 
 def message(fields, /, syntax="proto3", **others):

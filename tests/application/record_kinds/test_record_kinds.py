@@ -1,0 +1,53 @@
+"""The fixed seeds of the differential test, and proof that it notices faults and reports them usably."""
+
+import re
+
+import pytest
+
+from tests.application.record_kinds import limits
+from tests.application.record_kinds.runs import run_records
+from tests.support.paths import ROOT
+
+FOLDER = ROOT / "tests/application/record_kinds"
+MODEL = ("cells", "conditions", "fields", "limits", "reference", "steps")
+# This list may only shrink.
+KNOWN_FINDINGS = re.compile(
+    r"protobuf without the class: .*|(protobuf|pydantic): (update|update_where|watch)"
+    r"|protobuf: (declare|export|load|query_command|write_command)"
+)
+
+
+def require_agreement(outcome):
+    for finding in outcome.findings:
+        step = finding.case.step.name if finding.case.step else "declare"
+        assert KNOWN_FINDINGS.fullmatch(f"{finding.case.variant.name}: {step}"), finding.describe()
+
+
+def test_a_short_seed_agrees_with_plain_python():
+    require_agreement(run_records(4, steps=10))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(4))
+def test_all_variants_agree_with_plain_python(seed):
+    require_agreement(run_records(seed))
+
+
+def test_the_reference_model_imports_nothing_of_pytikv():
+    for name in MODEL:
+        imported = re.findall(
+            r"^ *(?:from|import) ((?:pytikv|tests)\S*)", (FOLDER / f"{name}.py").read_text("utf-8"), re.M
+        )
+        allowed = {
+            "tests.support.paths",
+            "tests.application.record_kinds",
+            *(f"tests.application.record_kinds.{n}" for n in MODEL),
+        }
+        assert set(imported) <= allowed
+
+
+def test_the_reference_model_has_exactly_the_documented_limits():
+    source = "".join((FOLDER / f"{name}.py").read_text("utf-8") for name in MODEL)
+    documented = limits.documented_limits()
+    assert set(re.findall(r'_limit\("(.+?)"\)', source)) == documented.keys()
+    assert {trait for choices in documented.values() for needed in choices for trait in needed} <= limits.TRAITS
