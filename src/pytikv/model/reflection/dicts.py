@@ -28,6 +28,7 @@ class DictRecords(Records[Row]):
     """Gives access to the fields of rows that are dicts. A row may lack fields, and may have additional members."""
 
     kind = "reflected"
+    is_reflected = True
 
     def __init__(self, description: Description, *, has_extras: bool) -> None:
         hints = {name: hint_of(field.schema) for name, field in description.fields.items()}

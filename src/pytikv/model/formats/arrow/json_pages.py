@@ -27,6 +27,7 @@ from pytikv.model.records.framing import CODECS
 from pytikv.model.records.hints import arms_but_none, member_hints, notes_of
 from pytikv.model.records.scalars import SCALARS
 from pytikv.model.rows.by_key import Rows
+from pytikv.model.schema.definition.hints import tag_of
 
 # pyarrow creates these functions when it is imported, so type checkers do not know them.
 pc: Any = _compute
@@ -139,8 +140,8 @@ def _may_refuse(records: Records[Any], is_whole: bool) -> bool:
     `is_whole` says that whole records are read, and not only some fields.
     """
     cls: Any = records.cls
-    if records.kind != "pydantic":
-        has_tag = records.kind == "struct" and cls.__struct_config__.tag is not None
+    if records.model is None:
+        has_tag = bool(tag_of(cls))
         return is_whole and (has_tag or len(member_hints(cls)) > len(records.fields))
     # pydantic keeps the constraints of a field in its metadata.
     return any(info.metadata for info in cls.model_fields.values())

@@ -146,7 +146,7 @@ class ProvidedFieldTracker:
         self._all: dict[str, Any] = dict.fromkeys(column.name for column in columns)
         records = field_mapping.records
         # An empty cell explicitly provides a default of None. In protobuf, it provides any default.
-        optional = [one for one in records.fields.values() if not one.is_required and records.kind != "protobuf"]
+        optional = [one for one in records.fields.values() if not one.is_required and not records.omits_defaults]
         self._doubtful = {one.name for one in optional if not one.constant or one.constant[0] is not None}
         self._looked_at = {*self._doubtful, *field_mapping.nested, EXTRAS}
 
@@ -302,7 +302,7 @@ class RowReader[R]:
     def _create_many(self) -> Callable[[Sequence[Iterable[Any]]], Sequence[R]] | None:
         """A function that builds many records from lists of column values, or None if each record needs `make`."""
         cls: Any = self._records.cls
-        if self._records.kind not in ("dataclass", "struct"):
+        if not self._records.has_typed_decoder:
             return None
         names = [column.name for column in self.columns]
         fields = self._records.fields

@@ -76,7 +76,7 @@ class FieldMapping:
         """A row counts as having a key if it provides at least one of these fields."""
         defaults = {name: self.records.fields[name].constant for name in self.identifying}
         # Protobuf omits fields that have their default, so a missing key cannot be told from a default key.
-        self.has_default_key = all(defaults.values()) and self.records.kind != "protobuf"
+        self.has_default_key = all(defaults.values()) and not self.records.omits_defaults
         self._key_defaults = {name: constant[0] for name, constant in defaults.items() if constant}
         self.drop_columns = _as_set(self.drop_columns)
         self.reset_fields = _as_set(self.reset_fields)

@@ -25,11 +25,11 @@ class RoundTripCheck:
 
         Raises RowError for a reflected row that lacks a field which the format cannot leave out.
         """
-        if self._records.kind == "reflected" and self._format != "jsonl":
+        if self._records.is_reflected and self._format != "jsonl":
             # A row of another version is exported as it is stored. The load decides whether to accept it.
             self._refuse_missing([row for row in records if VERSION not in row])
-        # Protobuf messages validate their own values, and reflected rows have no class to be loaded into.
-        if self._records.kind in ("protobuf", "reflected"):
+        # A library reads its own JSON back, and reflected rows have no class to be loaded into.
+        if self._records.has_own_json or self._records.is_reflected:
             return []
         # Flat records of scalars always round-trip, unless the constructor changes them, which one row reveals.
         return records if self._is_deep else records[:1]

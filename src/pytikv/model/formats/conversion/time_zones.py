@@ -24,7 +24,10 @@ def zoned_rows(
 
     `are_cells` says that the cell parsers have already done so for top-level datetime fields.
     """
-    if zone is None or records.kind == "protobuf":
+    if zone is None:
+        return rows
+    # A message cannot hold a naive time, so its times got their zone before it was created.
+    if records.has_own_json:
         return rows
     fields = [field for field in records.fields.values() if not (are_cells and has_dates(field))]
     names = [field.name for field in fields if datetime.datetime in reachable(field.hint)]

@@ -12,6 +12,8 @@ from pytikv.model.records.kinds.rebuilt import ReconstructedRecords
 class DataclassRecords[R](ReconstructedRecords[R]):
     """Records that are instances of a dataclass."""
 
+    has_typed_decoder = True
+
     @cached_property
     def _non_init(self) -> frozenset[str]:
         """The fields with `init=False`, which must be set after construction."""

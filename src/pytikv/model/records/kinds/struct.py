@@ -13,6 +13,8 @@ from pytikv.model.records.kinds.rebuilt import ReconstructedRecords
 class StructRecords[R](ReconstructedRecords[R]):
     """Records that are instances of a msgspec struct."""
 
+    has_typed_decoder = True
+
     def with_field(self, record: R, name: str, value: object) -> R:
         import msgspec
 

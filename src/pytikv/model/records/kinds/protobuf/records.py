@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
+import functools
+import itertools
+import json
 import types
 import typing
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from pytikv.model.errors import explained, shown
 from pytikv.model.records.classes import Records
-from pytikv.model.records.fields import ClassView
+from pytikv.model.records.fields import ClassView, Field
 from pytikv.model.records.kinds.protobuf.descriptors import bare_json_fields
 from pytikv.model.records.kinds.protobuf.values import MisfitError, filled
+
+if TYPE_CHECKING:
+    from pytikv.model.records.plain import Plain
 
 
 class MessageRecords[R](Records[R]):
@@ -19,6 +25,8 @@ class MessageRecords[R](Records[R]):
 
     default_codec = "protobuf"
     checks_itself = True
+    omits_defaults = True
+    has_own_json = True
     is_deep = False
     has_exact_fields = True
     inexact_fields = frozenset()
@@ -26,6 +34,8 @@ class MessageRecords[R](Records[R]):
     def __init__(self, view: ClassView, table: str) -> None:
         super().__init__(view, table)
         self.json_cells = bare_json_fields(view.cls)
+        cls: Any = view.cls
+        self.field_numbers = {field.name: field.number for field in cls.DESCRIPTOR.fields}
 
     def typed_changes(self, changes: Mapping[str, Any]) -> Mapping[str, Any]:
         # `filled` converts them, and keeps the nanoseconds of a message.
@@ -72,3 +82,36 @@ class MessageRecords[R](Records[R]):
         except MisfitError as error:
             raise self.error(f"cannot be {shown(changes[error.field])}: {explained(error)}", error.field) from error
         return typing.cast("R", changed)
+
+    def json_decoder(self, plain: Plain) -> Callable[[Any], R]:
+        return lambda line: self.from_members(json.loads(line), plain)
+
+    def from_members(self, members: object, plain: Plain) -> R:
+        if not isinstance(members, Mapping):
+            raise TypeError("it is no JSON object")
+        return filled(self.cls(), members, is_json=True)
+
+    def field_decoder(self, field: Field, plain: Plain, rename: Callable[[str], str]) -> Callable[[str], Any]:
+        return functools.partial(self._field_from_json, field.name)
+
+    def _field_from_json(self, name: str, text: str) -> Any:
+        try:
+            value = json.loads(text)
+        except ValueError as error:
+            if text.lstrip()[:1] in ("[", "{", '"'):
+                raise ValueError(f"write it as JSON: {error}") from None
+            value = str(text)  # a plain cell has a `FieldMask` without its quotes
+        return self.get(filled(self.cls(), {name: value}, is_json=True), name)
+
+    def own_json(self, record: Any, encode: Callable[[Any], bytes]) -> bytes:
+        from google.protobuf import json_format
+
+        members = json_format.MessageToDict(record, preserving_proto_field_name=True)
+        if not members:
+            # A load rejects an empty object.
+            members = dict(itertools.islice(self.omitted_members(record, self.fields).items(), 1))
+        return json.dumps(members, ensure_ascii=False).encode()
+
+    def omitted_members(self, record: R, names: Iterable[str]) -> dict[str, Any]:
+        values = self.values(record, names).items()
+        return {name: "" if one == b"" else one for name, one in values if isinstance(one, (int, float, str, bytes))}

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import copy
+import decimal
+import json
 import typing
 import warnings
 from collections.abc import Callable, Collection, Iterable, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from pytikv.introspection.libraries import PYDANTIC_EXTRAS, pydantic_decorators, pydantic_extras
-from pytikv.model.records.fields import ClassView, has_records
+from pytikv.model.records.fields import ClassView, Field, has_decimals, has_records
 from pytikv.model.records.hints import accepts_aliases, input_names
 from pytikv.model.records.kinds.dataclass import DataclassRecords
 from pytikv.model.records.kinds.rebuilt import ReconstructedRecords
+
+if TYPE_CHECKING:
+    from pytikv.model.records.plain import Plain
 
 
 class PydanticDataclassRecords[R](DataclassRecords[R]):
@@ -79,6 +84,25 @@ class ModelRecords[R](ReconstructedRecords[R]):
             "R", self._form.validate(values, strict=False, by_name=True, by_alias=accepts_aliases(self.cls))
         )
 
+    def json_decoder(self, plain: Plain) -> Callable[[Any], R]:
+        decode, revived, validate = plain.decoder(Any), self._form.revived, self.create
+        if self._form.revivers(True):
+            return lambda line: validate(revived(decode(line), True))
+        return lambda line: validate(decode(line))
+
+    def from_members(self, members: Mapping[str, Any], plain: Plain) -> R:
+        return self.create(dict(members))
+
+    def field_decoder(self, field: Field, plain: Plain, rename: Callable[[str], str]) -> Callable[[str], Any]:
+        # The value is only parsed here. The validation of the record converts it.
+        if has_decimals(field):
+            return json.JSONDecoder(parse_float=_exact_number).decode
+        return json.loads
+
+    def own_json(self, record: R, encode: Callable[[Any], bytes]) -> bytes | None:
+        reshaped = self._form.reshaped(record)
+        return None if reshaped is None else encode(reshaped)
+
     def with_field(self, record: R, name: str, value: object) -> R:
         # SQLAlchemy loads expired attributes when they are read, and cannot do that for a copy.
         held = {one: getattr(record, one) for one in self.fields if one != name and hasattr(record, one)}
@@ -118,6 +142,12 @@ class ModelRecords[R](ReconstructedRecords[R]):
             if validator.info.mode == "after":
                 validator.func(model)
         return typing.cast("R", model)
+
+
+def _exact_number(text: str) -> float | decimal.Decimal:
+    """Parse a JSON number as a float, or as a Decimal if a float would lose digits."""
+    number, exact = float(text), decimal.Decimal(text)
+    return number if decimal.Decimal(repr(number)) == exact else exact
 
 
 def _lacks_foreign_key(record: Any, name: str) -> bool:
