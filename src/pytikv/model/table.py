@@ -24,7 +24,6 @@ transaction of its own, with retries.
 
 from __future__ import annotations
 
-import functools
 import inspect
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, overload
@@ -57,6 +56,7 @@ from pytikv.model.references.hook import References
 from pytikv.model.references.relations import Relations
 from pytikv.model.rows.bindings import AutomaticSchemas
 from pytikv.model.rows.by_key import Rows
+from pytikv.model.rows.hooks import WriteHook
 from pytikv.model.rows.ids import IdSequence
 from pytikv.model.rows.new_rows import Encoder
 from pytikv.model.schema.catalog.write_plans import Declaration
@@ -203,23 +203,16 @@ class Table[R](TableUpdates[R], TableUpkeep[R], TakesFields):
         stored = StoredRows(layout, records, row_codec, self.upgrades)
         declaration = Declaration(layout, records, row_codec, self.upgrades.version if self.upgrades else 0)
         catalog = DeclaredCatalog(declaration, self._options)
-        self.rows = Rows(Encoder(records, row_codec, layout, stored), catalog, ids, revision, updated=updated)
+        self.references = Relations(self)
+        declared = _Declared(self.references, catalog, {"cls": cls, "version": version}, self._options)
+        encoder = Encoder(records, row_codec, layout, stored)
+        self.rows: Rows[R] = Rows(encoder, catalog, ids, revision, updated=updated, declared=declared)
         self.queries = Queries(self.rows, bytes(secret))
         self._registration = register(self.schema)
-        self._add_references(refs)
-
-    def _add_references(self, refs: Refs | None) -> None:
-        """Register the table's references. This comes last, because the table may be its own parent."""
+        # This comes last, because the table may be its own parent.
         if refs is not None:
             self._options["refs"] = checked_refs(refs, self.rows)
-        self.references = Relations(self, self._options["refs"])
-        self.rows.writer.add(References(self.rows.catalog, self.references.children, _indexed_rows))
-        arguments = {"cls": self.cls, "version": self.version, **self._options}
-        self.rows.origin = functools.partial(_reduced, self.references, arguments)
-        self.rows.bind = functools.partial(_bound, self.references, arguments)
-        self.rows.awaits_schema = True
-        self.rows.bindings.has_validators = self.rows.records.runs_code
-        self.rows.bindings.automatic = functools.partial(_first_use, self.references, arguments)
+        self.references.connect(self.rows, self._options["refs"])
 
     def __getstate__(self) -> dict[str, Any]:
         forget_decoders(self.cls)
@@ -495,25 +488,32 @@ class Table[R](TableUpdates[R], TableUpkeep[R], TakesFields):
         return writing_many(self.schema, _DELETE_MANY, txn, delete, "keys", keys)
 
 
-def _reduced(relations: Relations, arguments: dict[str, Any]) -> tuple[Any, ...]:
-    """Pickle a table's `Rows` for another process, with the tables that its references and cascades need."""
-    forget_decoders(arguments["cls"])
-    family = relations.family()
-    own = [table for table in family if table.rows is relations.rows]
-    return _rows_of, (family, own[0] if own else arguments)
+class _Declared:
+    """Connects a table's `Rows` to references and stored schemas. It does not keep the `Table` alive."""
 
+    def __init__(
+        self, relations: Relations, catalog: DeclaredCatalog, own: dict[str, Any], options: dict[str, Any]
+    ) -> None:
+        self.references: WriteHook = References(catalog, relations.children, _indexed_rows)
+        self._relations = relations
+        self._own = own
+        self._options = options
 
-def _bound(relations: Relations, arguments: dict[str, Any], schema: StoredSchema) -> Rows[Any]:
-    """Return the `Rows` of a declared table, bound to the stored `schema`. Raises SchemaError."""
-    from pytikv.model.binding.binding import bound
+    def bind(self, schema: StoredSchema) -> Rows[Any]:
+        from pytikv.model.binding.binding import bound
 
-    return bound(relations, arguments, schema)
+        return bound(self._relations, self._own | self._options, schema)
 
+    def automatic(self) -> AutomaticSchemas[Rows[Any]]:
+        from pytikv.model.binding.automatic.first_use import FirstUse
 
-def _first_use(relations: Relations, arguments: dict[str, Any]) -> AutomaticSchemas[Rows[Any]]:
-    from pytikv.model.binding.automatic.first_use import FirstUse
+        return FirstUse(self._relations, self._own | self._options)
 
-    return FirstUse(relations, arguments)
+    def reduced(self) -> tuple[Any, ...]:
+        forget_decoders(self._own["cls"])
+        family = self._relations.family()
+        same = [table for table in family if table.rows is self._relations.rows]
+        return _rows_of, (family, same[0] if same else self._own | self._options)
 
 
 async def _indexed_rows(txn: AsyncReader, place: TableLocation) -> Rows[Any]:

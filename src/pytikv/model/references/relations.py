@@ -11,10 +11,11 @@ import functools
 import itertools
 import weakref
 from collections.abc import Mapping
-from typing import Final
+from typing import Any, Final
 
 from pytikv.model.errors import SchemaError
 from pytikv.model.references.declaration import AnyTable, Ref, Reference, parent_name, refusal_of
+from pytikv.model.rows.by_key import Rows
 from pytikv.model.schema.catalog.write_plans import Declaration
 from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.table_schema import DeclaredTable
@@ -27,15 +28,20 @@ _declared: Final[weakref.WeakValueDictionary[int, Relations]] = weakref.WeakValu
 class Relations:
     """The references from and to one table: `table.references`."""
 
-    def __init__(self, table: AnyTable, refs: Mapping[tuple[str, ...], Ref]) -> None:
-        """Connect `table` to its parents, and to earlier tables that name it as their parent. Raises SchemaError."""
-        self.rows = table.rows
+    rows: Rows[Any]
+    """The table's rows, from `connect` on."""
+
+    def __init__(self, table: AnyTable) -> None:
         self._table = weakref.ref(table)
-        self._refs = refs
         self._resolved: dict[tuple[str, ...], Reference] = {}
         self.children: weakref.WeakValueDictionary[TableLocation, Relations] = weakref.WeakValueDictionary()
         """The tables that declare a reference to this one."""
-        self._awaited = {ref.parent for ref in refs.values() if isinstance(ref.parent, str)} - {table.schema.name}
+
+    def connect(self, rows: Rows[Any], refs: Mapping[tuple[str, ...], Ref]) -> None:
+        """Connect the table to its parents, and to earlier tables that name it as their parent. Raises SchemaError."""
+        self.rows = rows
+        self._refs = refs
+        self._awaited = {ref.parent for ref in refs.values() if isinstance(ref.parent, str)} - {rows.schema.name}
         """The parents given by name that may still be declared. Until then, an earlier table of that name stands in."""
 
         if self._refusal() is not None:
@@ -48,8 +54,8 @@ class Relations:
         for child, reference, parent in self._connections():
             child._connect(reference, parent)
             if parent is self:
-                child._awaited.discard(table.schema.name)
-        self.rows.catalog.declaration.children_by_name = functools.partial(children_of, table.schema.place)
+                child._awaited.discard(rows.schema.name)
+        self.rows.catalog.declaration.children_by_name = functools.partial(children_of, rows.schema.place)
         _declared[next(_numbers)] = self
 
     @property

@@ -10,7 +10,7 @@ import functools
 import itertools
 import operator
 from collections.abc import Callable, Collection, Iterable, Sequence
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple, Protocol, cast
 
 from pytikv._support.dates import datetime
 from pytikv.client.txn.backend.interface import TxnBackend
@@ -28,10 +28,10 @@ from pytikv.client.txn.for_tables.access import (
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.errors import RowError
 from pytikv.model.records.codecs import RowCodec
-from pytikv.model.rows.bindings import Bindings
+from pytikv.model.rows.bindings import AutomaticSchemas, Bindings
 from pytikv.model.rows.expiry import Expiry, is_expired, rely_on, time_of
 from pytikv.model.rows.former_keys import FormerKeys, may_have_former_keys
-from pytikv.model.rows.hooks import Pending, read_ahead_to_write
+from pytikv.model.rows.hooks import Pending, WriteHook, read_ahead_to_write
 from pytikv.model.rows.ids import Ids
 from pytikv.model.rows.indexes import Indexes, UncheckedValues, UniqueValues, UnsettledValues
 from pytikv.model.rows.new_rows import Encoder, NewRow
@@ -49,14 +49,31 @@ __all__ = ["NewRow", "Reader", "Rows"]
 _value_of: Final = operator.itemgetter(1)
 
 
+class Declared[R](Protocol):
+    """What the `Rows` of a declared table needs from the layers above it, which it cannot import."""
+
+    references: WriteHook
+    """Enforces the foreign keys from and to the table."""
+
+    def bind(self, schema: Any) -> Rows[R]:
+        """Bind the class to a stored schema, and return the new `Rows`. Raises SchemaError."""
+        ...
+
+    def automatic(self) -> AutomaticSchemas[Rows[R]]:
+        """Return the object that stores and extends the schema of a table without migrations."""
+        ...
+
+    def reduced(self) -> tuple[Any, ...]:
+        """Pickle the `Rows` for another process, with the tables that its references and cascades need."""
+        ...
+
+
 class Rows[R]:
     """Reads and writes one table through one class and schema. Reads skip expired rows.
 
-    `ids`, `revision` and `updated` are as in `Table`.
+    `ids`, `revision` and `updated` are as in `Table`. `declared` is None for bound and reflected rows.
     """
 
-    awaits_schema = False
-    """Whether a write must first store the schema of the class, and then continue with another `Rows`."""
     omits_expiry = False
     """Whether the rows expire by a field that the class lacks."""
     never_none: Collection[str] = ()
@@ -70,13 +87,19 @@ class Rows[R]:
         revision: str | None = None,
         bindings: Bindings[Rows[R]] | None = None,
         updated: str | None = None,
+        declared: Declared[R] | None = None,
     ) -> None:
+        self.awaits_schema = declared is not None
+        """Whether a write must first store the schema of the class, and then continue with another `Rows`."""
         self.bindings: Bindings[Rows[R]] = bindings or Bindings(encoder.schema.place, self._bound)
+        if declared is not None:
+            self.bindings.automatic = declared.automatic
+            self.bindings.has_validators = encoder.records.runs_code
         self.on = self.bindings.on
         """Returns the `Rows` for a transaction's or snapshot's database. The methods that take keys call it themselves.
         """
-        self.bind: Callable[[Any], Rows[R]] | None = None
-        """Binds the class to a stored schema, and returns the new `Rows`. A declared table sets it."""
+        self.bind: Callable[[Any], Rows[R]] | None = None if declared is None else declared.bind
+        """Binds the class to a stored schema, and returns the new `Rows`."""
         self.schema = schema = encoder.schema
         self.records = records = encoder.records
         self.codec = codec = encoder.codec
@@ -86,7 +109,7 @@ class Rows[R]:
         self.has_exact_fields = stored.has_exact_fields
         self.inexact_fields = stored.inexact_fields
         self.catalog = catalog
-        self._is_reflected = records.kind == "reflected"
+        self._is_reflected = records.is_reflected
         self._head = codec.head
         """The prefix of values that have the class's version. With text keys, values have no version."""
         has_former_keys = not self._is_reflected and may_have_former_keys(schema, records)
@@ -107,13 +130,14 @@ class Rows[R]:
             UniqueValues(),
             UncheckedValues(),
             None if updated is None else Updated(updated, schema, records, revision),
+            None if declared is None else declared.references,
         )
         self.writer: Writer[R] = Writer(encoder, self.catalog, tuple(filter(None, hooks)), self.bindings)
         # The bound `Rows` enforces checks, but a batch asks this writer. If the batch dropped an earlier put of a row,
         # and a check refused the later one, neither would be written.
         self.writer.put_needs_old_row |= bool(schema.checks)
-        self.origin: Callable[[], tuple[Any, ...]] | None = None
-        """Implements `__reduce__`. A declared table sets it, so that jobs can send this object to their workers."""
+        self.origin: Callable[[], tuple[Any, ...]] | None = None if declared is None else declared.reduced
+        """Implements `__reduce__`, so that jobs can send this object to their workers."""
         self.relatives: Sequence[object] = ()
         """In a worker, keeps the related tables alive that were unpickled with this object. References hold them
         weakly.
