@@ -196,7 +196,7 @@ def test_a_range_of_an_index_on_a_property_without_a_type_is_refused():
         table.select(table.c.value >= User.seen).explain()
 
 
-def test_a_message_field_cannot_be_compared_with_a_time(db):
+def test_a_timestamp_of_another_pool_is_compared_with_a_time(db):
     file = descriptor_pb2.FileDescriptorProto(name="v.proto", dependency=["google/protobuf/timestamp.proto"])
     message = file.message_type.add(name="Visit")
     message.field.add(name="id", number=1, type=descriptor_pb2.FieldDescriptorProto.TYPE_INT64)
@@ -207,9 +207,9 @@ def test_a_message_field_cannot_be_compared_with_a_time(db):
     visit = message_factory.GetMessageClass(pool.FindMessageTypeByName("Visit"))
     table = Table("visit", visit, key="id")
     table.put(db, visit(id=1, at={"seconds": 2_000_000_000}))
-    with pytest.raises(RowError, match="not comparable"):
-        table.select(~(table.c.at >= User.seen)).allow_scan().delete_in_steps(db)
-    assert table.select().count(db) == 1
+    table.put(db, visit(id=2, at={"seconds": 1_000_000_000}))
+    table.select(~(table.c.at >= User.seen)).allow_scan().delete_in_steps(db)
+    assert ids(table.select().all(db)) == [1]
 
 
 def test_a_cursor_belongs_to_its_expression(filled):

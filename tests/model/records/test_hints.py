@@ -129,7 +129,9 @@ def test_a_record_with_an_unknown_name_hides_no_other_default():
 
 def test_fields_of_a_message_that_can_be_unset_allow_none():
     classes = {field.name: field.classes for field in view_of(descriptor_pb2.FileDescriptorProto).fields}
-    assert [classes[name] for name in ("name", "dependency", "options")] == [(str, types.NoneType), None, None]
+    assert classes["name"] == (str, types.NoneType)
+    assert classes["dependency"] == (list,)
+    assert classes["options"] == (descriptor_pb2.FileOptions, types.NoneType)
 
 
 def test_only_a_readable_property_counts_as_a_field():

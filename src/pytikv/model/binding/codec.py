@@ -421,7 +421,7 @@ def _is_proven(records: Records[Any], field: FieldFit) -> bool:
         if not includes(stored.type, own.type) or (own.may_be_absent and stored.is_required):
             return False
         # A dataclass or a struct may have annotations that only pydantic enforces.
-        if records.kind != "pydantic" and any(LIMITS in arm for arm in arms_within(stored.type)):
+        if records.model is None and any(LIMITS in arm for arm in arms_within(stored.type)):
             return False
     return True
 

@@ -419,7 +419,7 @@ class RowCodec[R](Framing[R]):
 
 def _checked_renames(records: Records[Any], renamed: Mapping[str, str]) -> dict[str, str]:
     """Return a copy of `renamed`. Raises SchemaError if it does not fit the class."""
-    if renamed and records.kind == "protobuf":
+    if renamed and records.field_numbers:
         raise SchemaError(f"table {records.table!r}: protobuf finds fields by number: leave out renamed")
     for old, new in renamed.items():
         if new not in records.fields:

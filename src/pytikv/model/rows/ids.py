@@ -41,7 +41,7 @@ class Ids[R](WriteHook):
         classes = set(records.classes_of(self.field) or ())
         if classes - {type(None)} != {int}:
             raise SchemaError(f"table {schema.name!r}: ids= needs the type int | None for the key field {self.field!r}")
-        if records.kind == "protobuf" and type(None) not in classes:
+        if records.omits_defaults and type(None) not in classes:
             raise SchemaError(f"table {schema.name!r}: ids= needs the key field {self.field!r} to be optional")
         self._unset = (None, *records.fields[self.field].constant)
         """The values that stand for no id, such as the 0 of `id: int = 0`."""

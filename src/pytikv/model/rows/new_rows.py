@@ -248,7 +248,7 @@ class Encoder[R]:
         try:
             return self.codec.decode_one(held[0]) if len(held) == 1 else self.codec.decode(held), values
         except RowError:
-            if not changes or self.records.kind == "protobuf":
+            if not changes or self.codec.name == "protobuf":
                 raise
         patch = self.codec.encode(types.SimpleNamespace(**changes), changes, is_group=True)
         return self.codec.decode([*held, patch]), [*values, patch]

@@ -41,7 +41,7 @@ class PlainUpdates[R]:
         if self._txn.is_pessimistic:
             return False
         # Each row must be one map, whose entries follow from its stored fields.
-        if schema.is_text or schema.groups or rows.records.kind in ("protobuf", "reflected"):
+        if schema.is_text or schema.groups or rows.codec.name == "protobuf" or rows.records.is_reflected:
             return False
         if rows.layout.sees_records:
             return False

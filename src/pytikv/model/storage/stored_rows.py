@@ -211,7 +211,7 @@ class StoredRows[R]:
     ) -> ExistingEntries:
         """Return the entries of `row`, and list as unknown the indexes that its fetched values do not suffice for."""
         is_whole = is_whole or len(row.values) > 1 or not self._schema.groups
-        if not is_whole and self.records.kind == "protobuf" and layout is not self._layout:
+        if not is_whole and self.codec.name == "protobuf" and layout is not self._layout:
             # A message has defaults for the fields of its groups, which an undeclared index may contain.
             return ExistingEntries([], list(layout.schema.indexes if names is None else names), True)
         try:
@@ -236,7 +236,7 @@ class StoredRows[R]:
 
     def _as_stored(self, values: Sequence[bytes], is_whole: bool) -> Any:
         """Decode `values` without an upgrade. Unless `is_whole`, the result may have only the main value's fields."""
-        if is_whole or self.records.kind == "protobuf":
+        if is_whole or self.codec.name == "protobuf":
             return self.codec.decode_one(values[0]) if len(values) == 1 else self.codec.decode(values)
         return types.SimpleNamespace(**self.codec.decode_fields(values, self._schema.main_fields))
 

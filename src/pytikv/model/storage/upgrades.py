@@ -73,7 +73,7 @@ class Upgrades:
         """
         from pytikv.model.records.plain import to_plain
 
-        codec, is_message = self._codec, self._records.kind == "protobuf"
+        codec, is_message = self._codec, self._codec.name == "protobuf"
         stored = codec.version_of(values[0])
         if stored <= self._lost:
             raise self._records.error(
@@ -144,7 +144,7 @@ def plain_fields(
     They have their stored names, or with `by_field` their names in the class.
     """
     fields: dict[str, Any] = {}
-    for value in () if records.kind == "protobuf" else values:
+    for value in () if codec.name == "protobuf" else values:
         body = codec.unframed(value)
         try:
             fields.update(library_of(codec).decode(body, type=dict[str, Any]))

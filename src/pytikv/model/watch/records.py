@@ -171,6 +171,6 @@ def _is_void(change: RecordChange[Any]) -> bool:
 
 def _empty_row(rows: Rows[Any]) -> bytes | None:
     """Return the stored key of the only row whose value can be empty. TiKV reports such an old value as missing."""
-    if not rows.schema.is_text or rows.records.kind != "protobuf":
+    if not rows.schema.is_text or not rows.records.omits_defaults:
         return None
     return rows.layout.row_key(rows.layout.encoded_key(rows.layout.key_of(rows.records.cls())))

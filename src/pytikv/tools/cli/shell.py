@@ -157,7 +157,7 @@ def names_of(db: TransactionClient | None, kv: RawClient, tables: Mapping[str, T
     """Return the global names of the shell. A table hides a class of the same name, but no other name."""
     from pytikv.model import Desc, Table
 
-    classes = {table.cls.__name__: table.cls for table in tables.values() if table.rows.records.kind != "reflected"}
+    classes = {table.cls.__name__: table.cls for table in tables.values() if not table.rows.records.is_reflected}
     named = {name: table for name, table in tables.items() if _is_free(name)}
     own = {"kv": kv, "tables": dict(tables), "pytikv": pytikv, "Table": Table, "Desc": Desc}
     return classes | named | own | ({} if db is None else {"db": db})

@@ -98,8 +98,8 @@ def _input_types(name: str, records: Records[Any]) -> str:
 def names_of(field: str, records: Records[Any], renamed: Mapping[str, str]) -> list[str]:
     """Return the current, former and serialized names of `field`. For protobuf, add its number, such as `#3`."""
     names = {records.wire_names.get(field, field), *names_for(field, renamed)}
-    if records.kind == "protobuf":
-        names.add(f"#{records.cls.DESCRIPTOR.fields_by_name[field].number}")
+    if field in records.field_numbers:
+        names.add(f"#{records.field_numbers[field]}")
     return sorted(names)
 
 

@@ -8,7 +8,6 @@ from typing import Any
 
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.classes import Records
-from pytikv.model.records.plain import model_form
 from pytikv.model.schema.definition import rules
 from pytikv.model.schema.definition.field_types import NULL
 from pytikv.model.schema.definition.fields import Field, by_name
@@ -16,6 +15,7 @@ from pytikv.model.schema.definition.hints import fields_of, tag_of, with_implied
 from pytikv.model.schema.definition.messages import message_fields
 from pytikv.model.schema.definition.schema import Reference, StoredSchema
 from pytikv.model.schema.definition.types import arms_of, union
+from pytikv.model.schema.definition.wire_types import PROTOBUF
 from pytikv.model.storage.table_schema import DeclaredTable
 
 
@@ -32,20 +32,19 @@ def declared_schema(table: DeclaredTable, records: Records[Any], options: Mappin
     """
     for reason in _refusals(table, records, options):
         raise SchemaError(f"table {table.name!r} cannot have migrations, because {reason}")
-    cls: Any = records.cls
-    is_message = records.kind == "protobuf"
-    fields = message_fields(cls.DESCRIPTOR) if is_message else fields_of(records.view)
+    codec = options["codec"] or records.default_codec
+    fields, has_extras = _schema_fields(records, codec)
     return StoredSchema(
         name=table.name,
         prefix=table.prefix,
         keys=table.place.keys,
         key=table.key,
         shards=table.shards,
-        codec=options["codec"] or records.default_codec,
+        codec=codec,
         compress=bool(options["compress"]),
         version=options.get("version", 0),
         tag=tag_of(records.cls),
-        has_extras=bool(cls.DESCRIPTOR.extension_ranges) if is_message else records.has_extras,
+        has_extras=has_extras,
         fields=by_name(_field(field, table, options) for field in fields.values()),
         indexes=dict(table.indexes),
         checks=dict(table.checks),
@@ -55,6 +54,14 @@ def declared_schema(table: DeclaredTable, records: Records[Any], options: Mappin
         expires=table.expires,
         ids=options["ids"] and options["ids"].blocks.name,
     )
+
+
+def _schema_fields(records: Records[Any], codec: str) -> tuple[Mapping[str, Field], bool]:
+    """Return the stored fields of a class, and whether its rows may have further fields."""
+    if codec != PROTOBUF:
+        return fields_of(records.view), records.has_extras
+    cls: Any = records.cls
+    return message_fields(cls.DESCRIPTOR), bool(cls.DESCRIPTOR.extension_ranges)
 
 
 def schema_of_fields(table: DeclaredTable, records: Records[Any], options: Mapping[str, Any]) -> StoredSchema | None:
@@ -73,7 +80,7 @@ def inexpressible(table: DeclaredTable, records: Records[Any], options: Mapping[
 def _refusals(table: DeclaredTable, records: Records[Any], options: Mapping[str, Any]) -> Iterator[str]:
     if options["upgrade"]:
         yield "it has upgrade functions: remove upgrade=. If rows still need them, pass them to CreateTable(upgrade=)"
-    serialized = model_form(records.cls, False).encoded if records.kind == "pydantic" else frozenset()
+    serialized = frozenset() if records.model is None else records.model.encoded
     for field in sorted(serialized & _fields_of_rules(table)):
         yield (
             f"its key, an index or a check reads {field!r}, whose stored form only a serializer knows: give that "

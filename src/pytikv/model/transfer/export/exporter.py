@@ -322,7 +322,7 @@ def with_notes(report: ExportReport, table: Table[Any], *, has_old_rows: bool) -
 def _omitted_fields(table: Table[Any]) -> list[str]:
     """Return the fields of the stored schema that the class lacks, except those that a migration is dropping."""
     records = table.rows.records
-    if records.has_extras or records.kind == "reflected" or (schema := latest_schema(table.rows)) is None:
+    if records.has_extras or records.is_reflected or (schema := latest_schema(table.rows)) is None:
         return []
     stored = schema.record
     shown = list(map(stored.find, records.fields))

@@ -49,7 +49,7 @@ def get(
 
 def _is_open(table: Table[Any]) -> bool:
     """Tell whether rows may have members that are no fields: those of a reflected table come as they are stored."""
-    return table.rows.records.kind == "reflected"
+    return table.rows.records.is_reflected
 
 
 def _check_chosen(table: Table[Any], fields: Sequence[str] | None) -> None:

@@ -158,7 +158,7 @@ def _parts(parts: Iterable[Any]) -> str:
 def _declaration(table: Table[Any]) -> dict[str, Any]:
     """Return what a declaration or a stored description says, as JSON values."""
     one, records = table.description, table.rows.records
-    if is_reflected := records.kind == "reflected":
+    if is_reflected := records.is_reflected:
         seen = {name: f"stored as {' | '.join(classes)}" for name, classes in getattr(table, "seen_types", {}).items()}
         types = {name: one.type_text(field.schema) for name, field in one.fields.items()}
         types |= {name: text for name, text in seen.items() if not one.fields[name].schema}
