@@ -27,7 +27,7 @@ from pytikv.client.connections.tokens import TokenSource
 from pytikv.errors import ClientClosed, ConnectionFailed
 from pytikv.observe.telemetry import as_step
 from pytikv.rt.interface import Runtime
-from pytikv.rt.locks import mutex
+from pytikv.rt.locks import OuterMutex
 from pytikv.rt.tls import TlsContext
 from pytikv.settings.url import split_endpoint
 from pytikv.wire.channel import ChannelConfig, ClientChannel
@@ -107,7 +107,7 @@ class Connector:
         self._settings = settings
         self._tls = tls
         self._pop_idle = pop_idle
-        self._lock = mutex()
+        self._lock = OuterMutex()
         self._lasting_owner = Owner()
         self.addresses: dict[str, Address] = {}
         self.slots = Slots(rt, settings.max_connections)

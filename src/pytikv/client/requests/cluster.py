@@ -13,7 +13,6 @@ import logging
 import math
 import weakref
 from collections.abc import Callable
-from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Final, Protocol
 
 from pytikv.calls.current import effective
@@ -41,7 +40,7 @@ from pytikv.errors import ConnectionFailed
 from pytikv.observe import telemetry
 from pytikv.observe.state import ClusterStats
 from pytikv.rt.interface import Runtime
-from pytikv.rt.locks import mutex
+from pytikv.rt.locks import OuterMutex
 from pytikv.rt.tls import TlsContext, load_client_tls
 from pytikv.settings.addresses import advice, locate
 from pytikv.settings.client_config import ClientConfig, check_config
@@ -88,7 +87,7 @@ class Cluster:
     assumed: AssumedVersion | None = None
     """The client's API version, as long as no store has confirmed it."""
     _users: weakref.WeakSet[PoolUser] = dataclasses.field(default_factory=weakref.WeakSet)
-    _lock: AbstractContextManager[object] = dataclasses.field(default_factory=mutex)
+    _lock: OuterMutex = dataclasses.field(default_factory=OuterMutex)
 
     @property
     def cluster_id(self) -> int:
