@@ -31,7 +31,7 @@ def json_value(type_: Type, value: Any) -> Any:
         return None
     match type_.family:
         case "record":
-            return {name: json_value(one, value[name]) for name, one in type_.fields.items()}
+            return {name: json_value(one, value[name]) for name, one in type_.fields.items() if is_written(one, value[name])}
         case "list":
             return [json_value(type_.item, one) for one in value]
         case "map":
@@ -46,6 +46,11 @@ def json_value(type_: Type, value: Any) -> Any:
             seconds, fraction = divmod(abs(value), timedelta(seconds=1))
             return f"{'-' * (value < timedelta(0))}PT{seconds}.{fraction.microseconds:06}S"
     return value
+
+
+def is_written(type_: Type, value: Any) -> bool:
+    """Return False if a JSON object must leave out this member, because `null` would be a value of a `Value`."""
+    return value is not None or type_.name != "union"
 
 
 def text_of(value: Any) -> str:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from tests.application.record_kinds.fields import INT, STRING, Draw, Given, Type
-from tests.application.record_kinds.reference import Check, Index, Model, Refused, Row, Rule
+from tests.application.record_kinds.reference import Check, Inapplicable, Index, Model, Refused, Row, Rule
 
 COMPARISONS = {"==": operator.eq, "<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 _WRONG_SHARE = 0.08
@@ -125,6 +125,10 @@ class Test(Condition):
             if _has_plain_document(self.operand_type, given.value):
                 model.refuse_by_limit("contents of documents")
         self._values(model)
+        # No row can have such an element, and a search of the index is refused like a write.
+        is_indexed = any(index.is_each and index.parts[0].source == self.path.source for index in model.indexes())
+        if is_indexed and self.operand_type.family in ("float", "bytes") and model.has_limit("types in an index"):
+            raise Inapplicable
 
     def holds(self, model: Model, row: Row) -> bool:
         return bool(self.verdict(model, row))

@@ -173,7 +173,7 @@ def parquet_file(columns):
 def loaded(db, table, source):
     """Load dicts or a file, skip the bad rows, and return the number of the others."""
     with contextlib.nullcontext(source) if isinstance(source, list) else source as rows:
-        return load(db, table, rows, max_errors=10).rows
+        return load(db, table, rows, max_errors=10, reset_fields=True).rows
 
 
 def reloaded(db, table, exported, format_):
@@ -220,7 +220,7 @@ def copied_by_commands(db, table, key, *, with_class):
 def loaded_by_command(db, table, file):
     with file as path:
         try:
-            output = command(db, table, "load", str(path), "--max-errors=10", "--json")
+            output = command(db, table, "load", str(path), "--max-errors=10", "--reset-missing-fields", "--json")
         except CommandFailed as failure:
             # Skipped rows set the exit code, but the report is printed.
             output = failure.args[1]

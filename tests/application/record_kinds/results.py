@@ -51,6 +51,8 @@ def _unheld(type_: Type, value: Any) -> Any:
     """Return the plain value of a well-known type. Without the class, that type is a dict of its fields."""
     if type_.name in ("Struct", "union"):
         if isinstance(value, Message):
+            if type_.name == "union" and value.HasField("null_value"):
+                return value
             value = json_format.MessageToDict(value)
             return int(value) if isinstance(value, float) and value.is_integer() else value
         return _from_dict_of_fields(type_, value)
