@@ -134,11 +134,12 @@ def test_the_command_needs_the_option_if_it_may_not_look_for_kept_volumes(
         return {"code": 403} if "persistentvolumeclaims" in request else None
 
     with FlakyFront(api, fault) as front:
-        words = ["k8s", "create", "orders", "--kubeconfig", str(front.kubeconfig(tmp_path, k8s.namespace))]
-        refused = CliRunner().invoke(app, words)
+        runner = CliRunner(env={"KUBECONFIG": str(front.kubeconfig(tmp_path, k8s.namespace))})
+        words = ["k8s", "create", "orders"]
+        refused = runner.invoke(app, words)
         assert (refused.exit_code, k8s.clusters()) == (1, [])
         assert "add --reuse-volumes" in refused.stderr
-        assert CliRunner().invoke(app, [*words, "--reuse-volumes"]).exit_code == 0
+        assert runner.invoke(app, [*words, "--reuse-volumes"]).exit_code == 0
     assert len(k8s.clusters()) == 1
 
 
