@@ -34,6 +34,12 @@ def no_waits_for_disks_and_feeds(monkeypatch):
 
 
 @pytest.fixture(autouse=True)
+def no_quiet_time(monkeypatch):
+    """A copy waits for forgotten writers, which only the tests of that wait have."""
+    monkeypatch.setattr(mirror, "QUIET_S", 0.0)
+
+
+@pytest.fixture(autouse=True)
 def only_sources_are_witnessed(monkeypatch, witness):
     """The witness of watches takes all watched stores for one cluster, but a copy also watches its target."""
     sources, targets, ignored = set(), set(), set()

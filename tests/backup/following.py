@@ -103,11 +103,12 @@ def running(function, source, target, follow=None, **options):
 
 
 # The lines of progress stay further apart than the time in which two signals count as one.
-_IMPATIENT_COMMAND = """
-from pytikv.backup.follow import following, steps
+IMPATIENT_COMMAND = """
+from pytikv.backup.follow import following, mirror, steps
 from pytikv.tools.cli import main
 from pytikv.tools.cli.backup import runs
 runs._LOG_EVERY_S = following.FLUSH_EVERY_S = following.RETRY_AFTER_S = steps.IDLE_EVERY_S = 0.3
+mirror.QUIET_S = 0.0
 main()
 """
 
@@ -116,7 +117,7 @@ class Process:
     """`pytikv WORDS --follow` as a process. Its output goes to files, so that it never waits for a reader."""
 
     def __init__(self, output, *words, environment=None):
-        self._command = [sys.executable, "-c", _IMPATIENT_COMMAND, *map(str, words), "--follow"]
+        self._command = [sys.executable, "-c", IMPATIENT_COMMAND, *map(str, words), "--follow"]
         self._environment = environment
         self._out, self._err = output.with_suffix(".out"), output.with_suffix(".err")
         self._process = None
@@ -154,6 +155,7 @@ class Process:
     def send(self, number):
         self._process.send_signal(number)
 
-    def stop(self, number=signal.SIGTERM, code=0):
-        self.send(number)
+    def stop(self, number=None, code=0):
+        """Send a signal, by default the usual one that ends a log or finishes a copy."""
+        self.send(number or (signal.SIGINT if "copy" in self._command else signal.SIGTERM))
         assert self._process.wait(180) == code, self.stderr

@@ -28,7 +28,7 @@ from pytikv.backup import (
 from pytikv.backup.folder.folders import Folder
 from pytikv.client.txn.admin.followers import NOTE_PREFIX
 from pytikv.tools.bench.stores import TxnStore, drive
-from tests.backup.following import at_once, restored, running
+from tests.backup.following import IMPATIENT_COMMAND, at_once, restored, running
 from tests.backup.running import command
 
 pytestmark = pytest.mark.usefixtures("small_parts", "no_waits")
@@ -238,7 +238,7 @@ def test_to_takes_the_times_that_backups_prints(data, folder):
 @pytest.mark.process
 def test_a_copy_finishes_with_code_0_although_ctrl_c_has_ended_the_reader_of_its_output(data, keyspaces):
     source, target = data.filled(keyspaces(), txn=3, raw=0), keyspaces()
-    words = [sys.executable, "-m", "pytikv", "copy", source, target, "--follow"]
+    words = [sys.executable, "-c", IMPATIENT_COMMAND, "copy", source, target, "--follow"]
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONUNBUFFERED"}
     with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=environment) as process:
         try:

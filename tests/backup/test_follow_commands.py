@@ -6,12 +6,15 @@ import json
 import re
 import signal
 import socket
+import sys
+import threading
 import urllib.request
 
 import pytest
 
 import pytikv
 from pytikv.backup import backup, copy, list_backups, unfinished
+from pytikv.backup.job import Job
 from tests.backup.following import Process, restored, running
 from tests.backup.running import command, follower_container, probe
 from tests.support.places import _leave_locks
@@ -54,6 +57,42 @@ def test_a_second_signal_pauses_a_copy(data, keyspaces, tmp_path):
         follower.wait_for()
         follower.stop()
     assert data.txn(target) == data.txn(source)
+
+
+@pytest.mark.long(on_tikv=True)
+def test_sigterm_pauses_a_copy_and_finish_ends_it(data, keyspaces, tmp_path):
+    source, target = data.filled(keyspaces(), txn=20, raw=0), keyspaces()
+    with Process(tmp_path / "copy", "copy", source, target) as follower:
+        for value in (b"1", b"2"):
+            follower.wait_for()
+            follower.stop(signal.SIGTERM, code=143)
+            assert "the copy is paused" in follower.stderr
+            assert unfinished(target)
+            data.put(source, {b"stock": value})
+            if value == b"1":
+                follower.start()
+    assert "cannot see a program that writes less often" in command("copy", source, target, "--finish").stderr
+    assert (data.txn(target), unfinished(target)) == (data.txn(source), [])
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="Windows has no SIGTERM")
+@pytest.mark.usefixtures("no_waits")
+def test_sigterm_during_the_initial_copy_pauses_it_too(data, monkeypatch):
+    source, target = data.filled(txn=20, raw=0), data.new()
+    with monkeypatch.context() as patch:
+        count = Job.count
+        patch.setattr(Job, "count", lambda *args: terminate_once() or count(*args))
+        signalled = threading.Event()
+
+        def terminate_once():
+            if not signalled.is_set():
+                signalled.set()
+                signal.getsignal(signal.SIGTERM)(signal.SIGTERM, None)
+
+        command("copy", source, target, "--follow", code=143)
+    assert [marker.position for marker in unfinished(target)] == [None]
+    command("copy", source, target, "--finish")
+    assert (data.txn(target), unfinished(target)) == (data.txn(source), [])
 
 
 @pytest.mark.usefixtures("no_waits")

@@ -40,7 +40,10 @@ class Follow:
         check_flag("hand_over", self.hand_over)
 
     def stop(self) -> None:
-        """Make the call return once it has stored all commits up to now. Safe in any thread or signal handler."""
+        """Make the call return once it has stored all commits up to now. Safe in any thread or signal handler.
+
+        A copy is then finished for good. It first waits until its source has had no commit for 10 seconds.
+        """
         self.is_stopped = True
 
     def pause(self) -> None:

@@ -168,7 +168,7 @@ class Unfinished(msgspec.Struct, frozen=True):
         if self.ended:
             return "its follower has lost changes, so run that copy again with --follow and --start-over"
         if self.follows:
-            return "run that copy with --follow unless it still runs, and finish it with Ctrl-C or SIGTERM"
+            return "continue that copy with --follow unless it still runs, or finish it with --finish"
         return f"run that {self.operation} again to finish it"
 
     @property

@@ -97,6 +97,9 @@ def run_program(page: Path, source: str, folder: Path, *, compares: bool = True)
     assert ":2379" not in source, f"{page}: an example would connect to a server that the test did not start"
     environment = {k: v for k, v in os.environ.items() if not k.startswith("PYTIKV_")}
     write_titled_blocks(page, folder)
+    if "import Follow, copy" in source:
+        # The copy would wait ten seconds for forgotten writers. The program's first line is empty.
+        source = "import pytikv.backup.follow.mirror; pytikv.backup.follow.mirror.QUIET_S = 0.0" + source
     script = folder / "page.py"
     script.write_text(source, "utf-8")
     command = [sys.executable, "-W", "error", str(script)]

@@ -59,9 +59,12 @@ def copy(
     ago, pass `allow_old` to accept that the writes since then are not copied.
 
     Later writes are copied only with `follow`. The call then applies whole transactions in commit order, so that the
-    target is always a past state of the source. It returns after `Follow.stop`, when the target is ready for use. It
-    raises ChangesLost if it cannot continue without a gap, and RangeChanged if another process has written to the
-    target. If it sees a commit in the source after the stop, it raises BackupError; repeat the call to resume the copy.
+    target is always a past state of the source. It raises ChangesLost if it cannot continue without a gap, and
+    RangeChanged if another process has written to the target.
+
+    After `Follow.stop`, the call waits until the source has had no commit for 10 seconds, and returns when the target
+    is ready for use. If it sees a commit after the stop, it raises BackupError; repeat the call to resume the copy. It
+    cannot see a program that writes less often: `verify` finds such writes afterwards.
     """
     scope = Scope(prefix=prefix, start=start, end=end, kind=kind, rate=rate, jobs=jobs)
     options = follow_options(follow)

@@ -75,6 +75,10 @@ class Target(Protocol):
     def maintain(self) -> None:
         """Do a bounded amount of background work, such as merging log segments."""
 
+    def may_end(self, stopped_at: float) -> bool:
+        """Return True if the follower, which has passed on all commits up to the stop, need not read any further."""
+        ...
+
     def save(self, ended: str = "") -> None:
         """Store all buffered changes because the follower stops. A reason in `ended` closes the target permanently."""
 
@@ -155,7 +159,7 @@ class Follower:
     # --- following ----------------------------------------------------------------------------------------------------
 
     def follow(self, target: Target, follower_id: str, since: int, series: str = "", name: str = "") -> None:
-        """Take over from earlier runs, and forward changes until the target has caught up after `Follow.stop`."""
+        """Take over from earlier runs, and forward changes until the target may end after `Follow.stop`."""
         self._position = target.position
         self.note.held = max(self.note.held, target.position)
         self.labels = (target.operation, str(target))
@@ -217,7 +221,12 @@ class Follower:
                 holds = " and ".join(map(str, markers.find(step.position)))
                 yield step._replace(restored=[span for span, _ in known - earlier], source_holds=holds)
             self._observe(target)
-            if step is not None and step.is_whole and step.position >= self.stopped_at:
+            if (
+                step is not None
+                and step.is_whole
+                and step.position >= self.stopped_at
+                and target.may_end(self.stopped_at)
+            ):
                 return
             if self.stopped_at < math.inf and self._should_give_up():
                 lag = watch.lag

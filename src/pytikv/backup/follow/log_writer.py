@@ -157,6 +157,10 @@ class LogWriter:
             self._rest_until = self._looked_at + 100 * seconds
         return log
 
+    def may_end(self, stopped_at: float) -> bool:
+        """Return True, because a log can be continued later."""
+        return True
+
     def save(self, ended: str = "") -> None:
         self._write_segment()
         self._write_head(is_stopped=True, ended=ended)

@@ -33,6 +33,9 @@ from pytikv.errors import InvalidArgument, SnapshotTooOld, TikvError, Unsupporte
 from pytikv.rt.clock import monotonic
 from pytikv.types import KeyRange, Timestamp
 
+QUIET_S: Final = 10.0
+"""A copy finishes only after its source has had no commit for this long, which reveals a forgotten writer."""
+
 
 class Mirror:
     """The `Target` that applies changes to a standby. The constructor takes over `marker`, or raises TakenOver."""
@@ -119,6 +122,13 @@ class Mirror:
 
     def maintain(self) -> None:
         """Do nothing, because a standby needs no background work."""
+
+    def may_end(self, stopped_at: float) -> bool:
+        """Return True if the source has been quiet for `QUIET_S`, or if a commit after the stop makes the copy fail."""
+        # The commits before the snapshot were not seen, and the last of them may have come just before it.
+        quiet_since = Timestamp(max(self.last_commit, self.marker.ts or 0))
+        quiet_s = (Timestamp(self.position).physical_ms - quiet_since.physical_ms) / 1000
+        return quiet_s >= QUIET_S or self.last_commit > stopped_at
 
     def save(self, ended: str = "") -> None:
         self._roll_back()

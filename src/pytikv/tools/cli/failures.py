@@ -2,7 +2,7 @@
 
 Exit codes: 0 success; 1 not found, or an error of the store; 2 wrong usage or configuration; 3 the data cannot be
 reached (connection, timeout, overload, region); 4 a write with an unknown outcome; 130 interrupted; 141 the reader of
-the output was closed. With `--json`, the error is a JSON object on one line.
+the output was closed; 143 paused by SIGTERM. With `--json`, the error is a JSON object on one line.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ CONNECTION = 3
 UNDETERMINED = 4
 INTERRUPTED = 130
 _PIPE_CLOSED = 141
+TERMINATED = 143
 
 WANTS_JSON = contextvars.ContextVar("pytikv_wants_json", default=False)
 """Whether the running command has `--json`."""

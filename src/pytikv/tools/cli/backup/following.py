@@ -15,7 +15,7 @@ import typer
 
 from pytikv._support.signals import handling
 from pytikv.tools.cli.backup.runs import duration
-from pytikv.tools.cli.failures import USAGE, WANTS_JSON, Failure
+from pytikv.tools.cli.failures import TERMINATED, USAGE, WANTS_JSON, Failure
 from pytikv.tools.cli.options import metrics_address
 
 if TYPE_CHECKING:
@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 _ECHO_S: Final = 0.2
 """`timeout` and other wrappers send one signal twice: to the process and to its group."""
 _STOPPING: Final = "catching up to this moment before stopping; a second signal exits at once"
+_FINISHING: Final = "finishing once the source has been quiet for {:g} s; a second signal exits at once"
 
 _option: Final = functools.partial(typer.Option, rich_help_panel="Following")
 
@@ -33,7 +34,7 @@ class FollowFlags:
     """The options of a follower, as they were given."""
 
     follow: Annotated[
-        bool, _option("--follow", description="Then keep passing on new commits, until Ctrl-C or SIGTERM.")
+        bool, _option("--follow", description="Then keep passing on new commits, until the command is stopped.")
     ] = False
     hold_gc: Annotated[
         str | None,
@@ -75,18 +76,19 @@ class LogFlags(FollowFlags):
 
 
 @contextlib.contextmanager
-def following(flags: FollowFlags) -> Iterator[Follow | bool]:
-    """Give the block the argument `follow`. Meanwhile, serve the metrics and turn a signal into `Follow.stop`."""
+def following(flags: FollowFlags) -> Iterator[Follow | None]:
+    """Give the block its `Follow`, or None without --follow. Meanwhile, serve the metrics and handle signals."""
     if not flags.follow:
         for name, given in vars(flags).items():
             if given:
                 raise Failure(f"--{name.replace('_', '-')} needs --follow", code=USAGE)
         if _keeps_log(flags):
             raise Failure("--no-hand-over needs --follow", code=USAGE)
-        yield False
+        yield None
         return
     options = _options(flags)
-    with contextlib.nullcontext() if flags.metrics is None else _serve(flags.metrics), _stopping_at_signals(options):
+    serving = contextlib.nullcontext() if flags.metrics is None else _serve(flags.metrics)
+    with serving, _stopping_at_signals(options, is_copy=not isinstance(flags, LogFlags)):
         yield options
 
 
@@ -114,19 +116,36 @@ def _serve(address: str) -> contextlib.AbstractContextManager[object]:
     return metrics.serve(port, host)
 
 
-def _stopping_at_signals(options: Follow) -> contextlib.AbstractContextManager[None]:
-    line = f'{{"note": "{_STOPPING}"}}\n' if WANTS_JSON.get() else f"{_STOPPING}\n"
-    stopped_at = 0.0
+@contextlib.contextmanager
+def _stopping_at_signals(options: Follow, *, is_copy: bool) -> Iterator[None]:
+    """Stop the follower at a signal. SIGTERM only pauses a copy, because a supervisor sends it before a restart."""
+    from pytikv.backup import Paused
+    from pytikv.backup.follow import mirror
+
+    text = _FINISHING.format(mirror.QUIET_S) if is_copy else _STOPPING
+    line = f'{{"note": "{text}"}}\n' if WANTS_JSON.get() else f"{text}\n"
+    signalled_at = 0.0
 
     def stop(number: int, frame: object) -> None:
-        nonlocal stopped_at
-        if not options.is_stopped:
-            stopped_at = time.monotonic()
+        nonlocal signalled_at
+        if is_copy and number == signal.SIGTERM and not options.is_paused:
+            signalled_at = time.monotonic()
+            options.pause()
+        elif not options.is_stopped and not options.is_paused:
+            signalled_at = time.monotonic()
             options.stop()
             # The handler may have interrupted a write to `sys.stderr`, which must not be entered twice.
             with contextlib.suppress(OSError):
                 os.write(2, line.encode())
-        elif time.monotonic() > stopped_at + _ECHO_S:
+        elif time.monotonic() > signalled_at + _ECHO_S:
             raise KeyboardInterrupt
 
-    return handling(stop, signal.SIGINT, signal.SIGTERM)
+    try:
+        with handling(stop, signal.SIGINT, signal.SIGTERM):
+            yield
+    except (Paused, Failure) as error:
+        # During the initial copy, the command has already turned Paused into a Failure.
+        if not isinstance(error.__cause__ if isinstance(error, Failure) else error, Paused):
+            raise
+        advice = "run the same command to continue it, or add --finish to finish it"
+        raise Failure("the copy is paused and unfinished", advice=advice, code=TERMINATED) from None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import shlex
 from functools import partial
 from typing import TYPE_CHECKING, Annotated
@@ -18,6 +19,7 @@ from pytikv.tools.cli.backup.runs import (
     ToOption,
     carry_out,
     log_moment,
+    unless_unread,
 )
 from pytikv.tools.cli.confirmation import YesOption, confirm_deletion, refuse_empty
 from pytikv.tools.cli.failures import FAILED, USAGE, Failure
@@ -193,19 +195,39 @@ def copy(
     start_over: StartOverOption = False,
     as_json: JsonOption = False,
     follower: FollowFlags = FollowFlags(),
+    finish: Annotated[
+        bool,
+        typer.Option(
+            "--finish",
+            description="Like --follow with Ctrl-C: catch up, and finish the copy.",
+            rich_help_panel="Following",
+        ),
+    ] = False,
     workers: WorkerFlags = WorkerFlags(),
 ) -> None:
     """Copy a keyspace into another one, like backup and restore without files.
 
     The stores may differ in kind and API version. The same command continues an interrupted copy, at its timestamp.
-    With --follow, it then applies all commits. Ctrl-C or SIGTERM catches up to that moment, and finishes the copy.
+    With --follow, it then applies all commits. Ctrl-C or --finish finishes the copy for good, once the source has been
+    quiet for 10 seconds. SIGTERM only pauses it.
     """
     from pytikv.backup import copy
+    from pytikv.backup.follow import mirror
 
     if replace:
         _refuse_empty(scope)
     if replace and not yes:
         confirm_deletion(scope.keys_text(), to_url)
+    if finish:
+        follower = dataclasses.replace(follower, follow=True)
     with workers.executor() as executor, following(follower) as how:
-        call = partial(copy, from_url, to_url, start_over=start_over, replace=replace, allow_old=allow_old, follow=how)
-        carry_out("copy", call, as_json=as_json, executor=executor, **scope.arguments())
+        if how and finish:
+            how.stop()
+        call = partial(copy, from_url, to_url, start_over=start_over, replace=replace, allow_old=allow_old)
+        carry_out("copy", call, as_json=as_json, executor=executor, follow=how or False, **scope.arguments())
+    if how:
+        with unless_unread():
+            output.warn(
+                f"the source was quiet for {mirror.QUIET_S:g} s, but the copy cannot see a program that writes less "
+                "often: `pytikv verify FROM_URL --against TO_URL` finds such writes"
+            )

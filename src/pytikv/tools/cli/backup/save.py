@@ -61,7 +61,9 @@ def backup(
 
     with workers.executor() as executor, following(follower) as how:
         past = None if at is None else moment("--at", at)
-        call = partial(backup, url, destination, start_over=start_over, at=past, encrypt_to=encrypt_to, follow=how)
+        call = partial(
+            backup, url, destination, start_over=start_over, at=past, encrypt_to=encrypt_to, follow=how or False
+        )
         carry_out("backup", call, as_json=as_json, executor=executor, **scope.arguments())
 
 
