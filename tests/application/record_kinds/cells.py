@@ -31,7 +31,9 @@ def json_value(type_: Type, value: Any) -> Any:
         return None
     match type_.family:
         case "record":
-            return {name: json_value(one, value[name]) for name, one in type_.fields.items() if is_written(one, value[name])}
+            return {
+                name: json_value(one, value[name]) for name, one in type_.fields.items() if is_written(one, value[name])
+            }
         case "list":
             return [json_value(type_.item, one) for one in value]
         case "map":

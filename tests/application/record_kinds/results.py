@@ -8,6 +8,7 @@ import json
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+import msgspec
 from google.protobuf import json_format
 from google.protobuf.message import Message
 
@@ -108,6 +109,8 @@ def _from_json(type_: Type, value: Any) -> Any:
         return int(value)
     if type_.name == "bytes":
         return base64.b64decode(value)
+    if type_.is_time:
+        return msgspec.convert(value, datetime if type_.name == "Timestamp" else timedelta)
     return value
 
 

@@ -534,7 +534,9 @@ class _Steps:
         lines = [{name: written(name, one) for name, one in row.items()} for row in [records[0] | wrong, *records[1:]]]
         if format_ == "csv":
             return cells.csv_text(self._draw.row, lines)
-        objects = [{name: one for name, one in line.items() if cells.is_written(self._fields[name], one)} for line in lines]
+        objects = [
+            {name: one for name, one in line.items() if cells.is_written(self._fields[name], one)} for line in lines
+        ]
         return "".join(json.dumps(one) + "\n" for one in objects)
 
     def _load_parquet(self, records: list[Row], meaning: Callable[[Model], int]) -> Step:

@@ -170,7 +170,7 @@ def test_texts_for_a_message():
     assert texts.from_mapping({"id": 1, "unknown": 2}) == metapb.Store(id=1)
     with pytest.raises(RowError, match=r"field 'id' .* is invalid"):
         texts.from_mapping({"id": "x"})
-    assert texts.to_builtins(metapb.Store()) == {"id": 0}
+    assert texts.to_builtins(metapb.Store()) == {"id": "0"}
 
 
 def test_typed_cells():

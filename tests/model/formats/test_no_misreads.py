@@ -267,7 +267,7 @@ def test_a_message_whose_key_is_its_default_loads_back(db, saved, tmp_path, key)
     values, copies = Table("value", EnumValue, key=key), Table("copy", EnumValue, key=key)
     values.put_many(db, [EnumValue(name="zero"), EnumValue(number=1)])
     export(db, values, tmp_path / "out.csv")
-    assert (tmp_path / "out.csv").read_text().splitlines()[1] == {"number": "zero,0,", "name": '"",1,'}[key]
+    assert (tmp_path / "out.csv").read_text().splitlines()[1] == {"number": "zero,0,[]", "name": '"",1,[]'}[key]
     for path in (tmp_path / "out.csv", saved("name,number,options\nzero,,\n,1,\n")):
         assert load(db, copies, path).rows == 2
         assert rows_of(db, copies) == rows_of(db, values)

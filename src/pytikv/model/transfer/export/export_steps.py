@@ -204,7 +204,7 @@ class TextFileWriter:
             objects = list(map(self._converter.to_json, rows))
             self._round_trip.check(sample, objects, lambda line: self._read_object(line.decode()))
             return b"".join([line + b"\n" for line in objects])
-        cells = [self._converter.to_cells(row, key=self._rows.schema.key_fields) for row in rows]
+        cells = [self._converter.to_cells(row) for row in rows]
         self._round_trip.check(sample, cells, lambda row: self._read_cells([self._as_read(cell) for cell in row]))
         return "".join([csv.line(row, self._key_at) for row in cells]).encode("utf-8", "surrogateescape")
 

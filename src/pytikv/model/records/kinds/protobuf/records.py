@@ -109,9 +109,18 @@ class MessageRecords[R](Records[R]):
         members = json_format.MessageToDict(record, preserving_proto_field_name=True)
         if not members:
             # A load rejects an empty object.
-            members = dict(itertools.islice(self.omitted_members(record, self.fields).items(), 1))
+            members = dict(itertools.islice(self.default_members(self.fields).items(), 1))
         return json.dumps(members, ensure_ascii=False).encode()
 
-    def omitted_members(self, record: R, names: Iterable[str]) -> dict[str, Any]:
-        values = self.values(record, names).items()
-        return {name: "" if one == b"" else one for name, one in values if isinstance(one, (int, float, str, bytes))}
+    def default_members(self, names: Iterable[str]) -> dict[str, Any]:
+        return {name: self._json_defaults[name] for name in names if name in self._json_defaults}
+
+    @functools.cached_property
+    def _json_defaults(self) -> dict[str, Any]:
+        """The JSON value that each field without presence has if it is not set."""
+        from google.protobuf import json_format
+
+        empty: Any = self.cls()
+        return json_format.MessageToDict(
+            empty, preserving_proto_field_name=True, always_print_fields_with_no_presence=True
+        )
