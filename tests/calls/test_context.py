@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import contextvars
 import copy
 import dataclasses
 import logging
 import pickle
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
@@ -15,7 +17,15 @@ from hypothesis import strategies as st
 
 import pytikv
 from pytikv.calls.context import CallContext, Secret
-from pytikv.calls.current import current_ambient, current_context, forget_ambient, on_behalf
+from pytikv.calls.current import (
+    copy_for_worker,
+    current_ambient,
+    current_context,
+    current_deadline,
+    end_of_call,
+    forget_ambient,
+    on_behalf,
+)
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
@@ -208,6 +218,47 @@ def drive(coroutine: Any) -> Any:
     except StopIteration as stop:
         return stop.value
     raise AssertionError("it waited")
+
+
+def test_a_block_that_has_ended_applies_to_no_other_thread() -> None:
+    def seen() -> tuple[Any, ...]:
+        whose = current_context() or CallContext()
+        return whose.tenant_id, whose.user_token, current_deadline() is not None, end_of_call(0.0, options)
+
+    def inside_another_block() -> tuple[Any, ...]:
+        with pytikv.context(priority="low"):
+            return seen()
+
+    options = pytikv.ClientConfig(timeout=30, sla={"core": 2})
+    with ThreadPoolExecutor(1) as pool:
+        with pytikv.context(tenant_id="acme"):
+            with pytikv.deadline(1000), pytikv.context(user_token=TOKEN, service_class="core"):
+                inherited = contextvars.copy_context()
+                assert pool.submit(inherited.run, seen).result() == ("acme", Secret(TOKEN), True, 2)
+            assert pool.submit(inherited.run, seen).result() == ("acme", None, False, 30)
+        for work in (seen, inside_another_block):
+            assert pool.submit(inherited.run, work).result() == (None, None, False, 30)
+    # This is how a task of the block's own thread runs.
+    assert inherited.run(seen) == ("acme", Secret(TOKEN), True, 2)
+    with ThreadPoolExecutor(1) as pool:
+        assert pool.submit(inherited.run(copy_for_worker).run, seen).result() == inherited.run(seen)
+
+
+def test_the_requests_of_a_pool_have_nothing_of_an_ended_block(new_place) -> None:
+    with new_place("served v2").connect_raw() as kv, ThreadPoolExecutor(1) as pool:
+        kv.put(b"k", b"v")
+        with pytikv.deadline(0):
+            inherited = contextvars.copy_context()
+        assert pool.submit(inherited.run, kv.get, b"k").result() == b"v"
+
+
+def test_a_chain_of_tasks_keeps_no_chain_of_blocks() -> None:
+    def start_next() -> contextvars.Context:
+        with pytikv.deadline(1000):
+            return contextvars.copy_context()
+
+    inherited = start_next().run(start_next).run(start_next)
+    assert inherited.run(current_ambient).block.outer is None
 
 
 def test_background_work_keeps_the_context_but_no_deadline() -> None:

@@ -12,6 +12,8 @@ started with a copied context, and the coroutines of a blocking call. A call rea
   block fails at once.
 * A context inherits the values of the outer context. Another `trace_id` starts another trace, without the outer span,
   flags and tracestate.
+* A block that has ended still applies to the tasks that it started, but to no other thread. With
+  `-X thread_inherit_context=1`, a pool's thread would otherwise keep the settings of the request that started it.
 * A service class names an entry of the client's `sla`, whose seconds replace `timeout` (`end_of_call`).
 
 Work that outlives its call, such as the commit of secondary keys, keeps the context but not the deadline: `on_behalf`.
@@ -22,8 +24,9 @@ from __future__ import annotations
 
 import math
 import sys
+import threading
 from collections.abc import Callable, Coroutine, Iterable, Mapping
-from contextvars import Context, ContextVar, Token
+from contextvars import Context, ContextVar, Token, copy_context
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from pytikv._support.context_vars import reset_variable
@@ -52,6 +55,27 @@ class _Extension:
         self._counted_until = max(ended, self._counted_until)
 
 
+_per_thread = threading.local()
+"""Its `__dict__` identifies the running thread. Unlike a thread's id, that is never reused while we refer to it."""
+
+
+class _Block:
+    """One run of a `with` block. `outer`: the settings around it. `ended_in`: its thread, once it has ended."""
+
+    __slots__ = ("ended_in", "outer")
+
+    def __init__(self, outer: Ambient | None) -> None:
+        self.outer = outer
+        self.ended_in: object = None
+
+    def end(self) -> None:
+        """Take the block's settings away from all other threads."""
+        # Ended blocks are skipped, or an endless chain of tasks would keep them all.
+        while self.outer is not None and self.outer.block.ended_in is not None:
+            self.outer = self.outer.block.outer
+        self.ended_in = _per_thread.__dict__
+
+
 class Ambient(NamedTuple):
     """The settings of a block. None: not set. `until` is the deadline without its `extension`."""
 
@@ -59,6 +83,8 @@ class Ambient(NamedTuple):
     context: CallContext | None = None
     service_class: str | None = None
     extension: _Extension | None = None
+    block: _Block = _Block(None)
+    """The default never ends."""
 
     @property
     def deadline(self) -> float | None:
@@ -83,27 +109,38 @@ class Timed(Protocol):
 
 _NOTHING = Ambient()
 _ambient: ContextVar[Ambient | None] = ContextVar("pytikv_ambient", default=None)
-current_ambient = _ambient.get
-"""Return the present settings, or None if there are none, which is the usual case."""
+stored_ambient = _ambient.get
+"""Return None if there are no settings, which is the usual case. Otherwise ask `current_ambient`."""
+
+
+def current_ambient() -> Ambient | None:
+    """Return the present settings, without those of blocks that have ended in another thread, or None."""
+    ambient = _ambient.get()
+    while ambient is not None and (thread := ambient.block.ended_in) is not None and thread is not _per_thread.__dict__:
+        ambient = ambient.block.outer
+    return ambient
 
 
 def current_context() -> CallContext | None:
     """Return the present context, or None."""
-    ambient = _ambient.get()
-    return None if ambient is None else ambient.context
+    if _ambient.get() is None or (ambient := current_ambient()) is None:
+        return None
+    return ambient.context
 
 
 def current_deadline() -> float | None:
     """Return the ambient deadline as a value of the runtime's `now()`, or None."""
-    ambient = _ambient.get()
-    return None if ambient is None else ambient.deadline
+    if _ambient.get() is None or (ambient := current_ambient()) is None:
+        return None
+    return ambient.deadline
 
 
 class _Surrounding:
     """A block that changes the settings of the calls inside. One object serves one block at a time."""
 
-    __slots__ = ("_token",)
+    __slots__ = ("_block", "_token")
 
+    _block: _Block
     _token: Token[Ambient | None] | None
 
     def _inside(self, outer: Ambient) -> Ambient:
@@ -112,7 +149,8 @@ class _Surrounding:
     def __enter__[Block: _Surrounding](self: Block) -> Block:
         if self._token is not None:
             raise InvalidArgument(f"this {type(self).__name__} is already in use: create a new one for each with block")
-        outer = _ambient.get()
+        outer = current_ambient()
+        self._block = _Block(outer)
         try:
             self._token = _ambient.set(self._inside(outer or _NOTHING))
         except BaseException:
@@ -125,6 +163,7 @@ class _Surrounding:
         token, self._token = self._token, None
         if token is not None:
             _ambient.reset(token)
+            self._block.end()
 
 
 class deadline(_Surrounding):
@@ -156,7 +195,7 @@ class deadline(_Surrounding):
         self._token = None
 
     def _inside(self, outer: Ambient) -> Ambient:
-        return _limited(outer, self._seconds, self._reserve)
+        return _limited(outer, self._seconds, self._reserve, self._block)
 
 
 class context(_Surrounding):
@@ -237,9 +276,9 @@ class context(_Surrounding):
         return taken
 
     def _inside(self, outer: Ambient) -> Ambient:
-        limited = outer if self._seconds is None else _limited(outer, self._seconds, 0.0)
+        limited = outer if self._seconds is None else _limited(outer, self._seconds, 0.0, self._block)
         whose = (outer.context or NOBODY).changed(self._changes) if self._changes else outer.context
-        return Ambient(limited.until, whose, self._service_class or outer.service_class, limited.extension)
+        return Ambient(limited.until, whose, self._service_class or outer.service_class, limited.extension, self._block)
 
     def __repr__(self) -> str:
         names = [*self._changes, *(["service_class"] if self._service_class is not None else [])]
@@ -254,22 +293,21 @@ def _check_seconds(seconds: float, what: str) -> float:
     return seconds
 
 
-def _limited(outer: Ambient, seconds: float, reserve: float) -> Ambient:
+def _limited(outer: Ambient, seconds: float, reserve: float, block: _Block) -> Ambient:
     """Return the settings with a deadline in `seconds`, unless the outer one is sooner."""
     if seconds == math.inf:
-        return outer if outer.until is None else outer._replace(until=outer.until - reserve)
+        return outer if outer.until is None else outer._replace(until=outer.until - reserve, block=block)
     extension = outer.extension or _Extension()
     until = ambient_clock.get()() + seconds - extension.seconds
     if outer.until is not None:
         until = min(until, outer.until)
-    return Ambient(until - reserve, outer.context, outer.service_class, extension)
+    return Ambient(until - reserve, outer.context, outer.service_class, extension, block)
 
 
 def effective(now: float, timeout: float) -> float:
     """Return when a call that begins at `now` must end: after `timeout` seconds, or at the ambient deadline."""
     at = now + timeout
-    ambient = _ambient.get()
-    if ambient is None or (end := ambient.deadline) is None or at < end:
+    if _ambient.get() is None or (end := current_deadline()) is None or at < end:
         return at
     return end
 
@@ -281,8 +319,9 @@ def end_of_call(now: float, options: Timed, more_s: float = 0.0) -> float:
     wait that the caller requested. The ambient deadline limits the result. Raises InvalidArgument if `sla` has no such
     class.
     """
-    ambient = _ambient.get()
-    name = options.service_class if ambient is None else ambient.service_class or options.service_class
+    name, ambient = options.service_class, _ambient.get()
+    if ambient is not None and (ambient := current_ambient()) is not None:
+        name = ambient.service_class or name
     at = now + (options.timeout if name is None else options.sla.seconds(name)) + more_s
     if ambient is None or (end := ambient.deadline) is None or at < end:
         return at
@@ -291,7 +330,7 @@ def end_of_call(now: float, options: Timed, more_s: float = 0.0) -> float:
 
 def seconds_of_call(options: Timed) -> float:
     """Return how long a call may take if no ambient deadline ends it sooner. See `end_of_call`."""
-    name = (_ambient.get() or _NOTHING).service_class or options.service_class
+    name = (current_ambient() or _NOTHING).service_class or options.service_class
     return options.timeout if name is None else options.sla.seconds(name)
 
 
@@ -313,6 +352,15 @@ def on_behalf[T](work: Callable[[], Coroutine[Any, Any, T]]) -> Callable[[], Cor
     return run
 
 
+def copy_for_worker() -> Context:
+    """Copy the context variables for a thread that works for the running call, whose settings it then keeps."""
+    variables = copy_context()
+    # The caller may be a task that has outlived its block.
+    if (ambient := current_ambient()) is not None:
+        variables.run(_ambient.set, ambient._replace(block=_NOTHING.block))
+    return variables
+
+
 def run_in_context[T](whose: CallContext | None, work: Callable[[], T]) -> T:
     """Run `work` with this context, and with none of the present settings and context variables."""
     variables = Context()
@@ -327,7 +375,7 @@ async def import_for_call(rt: Runtime, *modules: str) -> None:
     began = now()
     for name in modules:
         await rt.import_module(name)
-    ambient = _ambient.get()
+    ambient = current_ambient()
     if ambient is not None and ambient.extension is not None:
         ambient.extension.add(began, now())
 

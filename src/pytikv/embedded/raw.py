@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
-from pytikv.calls.current import current_ambient, end_of_call
+from pytikv.calls.current import end_of_call, stored_ambient
 from pytikv.calls.outcome import WriteCount, count_writes
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.pages import Page, Span, after_key
@@ -67,7 +67,7 @@ class EmbeddedRaw(EmbeddedView):
     # For speed, `get` and `put` do only those steps of `_begin` that their caller needs.
 
     async def get(self, key: bytes) -> bytes | None:
-        if current_ambient() is not None:
+        if stored_ambient() is not None:
             self._check_call()
         if self._is_async:
             if not is_same_process[0]:
@@ -78,7 +78,7 @@ class EmbeddedRaw(EmbeddedView):
         return self._get(self._prefix + key, self._cf)
 
     async def put(self, key: bytes, value: bytes, ttl: int) -> None:
-        if current_ambient() is not None:
+        if stored_ambient() is not None:
             self._check_call()
         if self._is_async:
             if not is_same_process[0]:

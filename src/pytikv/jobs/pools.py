@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import concurrent.futures
 import contextlib
-import contextvars
 import functools
 import inspect
 import logging
@@ -21,7 +20,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from concurrent.futures import BrokenExecutor, Executor, Future, ProcessPoolExecutor, ThreadPoolExecutor
 from typing import Any, Final, Protocol
 
-from pytikv.calls.current import current_context, current_deadline
+from pytikv.calls.current import copy_for_worker, current_context, current_deadline
 from pytikv.calls.outcome import count_writes
 from pytikv.client.handover import blocking_client
 from pytikv.errors import DeadlineExceeded, TikvError
@@ -265,7 +264,7 @@ class _ThreadPool(_ExecutorPool):
 
     async def _submit_slice(self, request: SliceRequest) -> SliceResult:
         # The copied context carries the caller's deadline into the threads.
-        variables = contextvars.copy_context()
+        variables = copy_for_worker()
         return await self.result(
             lambda: self._executor.submit(variables.run, self._run_slice, request), request.seconds
         )

@@ -34,7 +34,7 @@ from typing import Any, Final, NamedTuple
 from pytikv._support.context_vars import reset_variable
 from pytikv._support.interrupts import pass_interrupt
 from pytikv.calls.context import CallContext
-from pytikv.calls.current import current_ambient
+from pytikv.calls.current import current_context, stored_ambient
 from pytikv.errors import TikvError, TransactionError
 from pytikv.rt.locks import OuterMutex
 
@@ -236,8 +236,8 @@ class Telemetry:
 
     def run_record(self, method: str) -> RunRecord:
         """Return the record of a `run` or an attempt that starts now."""
-        ambient = current_ambient()
-        return RunRecord(self, method, self._now(), _current.get(), None if ambient is None else ambient.context)
+        context = None if stored_ambient() is None else current_context()
+        return RunRecord(self, method, self._now(), _current.get(), context)
 
     def run[T](
         self,
@@ -283,8 +283,7 @@ class Telemetry:
         facts: dict[str, Any] | None,
         failure_of: Callable[[T], BaseException | None] | None,
     ) -> T:
-        ambient = current_ambient()
-        context = None if ambient is None else ambient.context
+        context = None if stored_ambient() is None else current_context()
         record = CallRecord(self, method, self._now(), _current.get(), context)
         if facts is not None:
             record.attributes = facts

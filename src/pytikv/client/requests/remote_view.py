@@ -18,7 +18,7 @@ from functools import cached_property
 from typing import Any, Final, overload
 
 from pytikv._support.interrupts import pass_interrupt
-from pytikv.calls.current import Ambient, current_ambient, end_of_call
+from pytikv.calls.current import Ambient, current_context, end_of_call, stored_ambient
 from pytikv.client.connections.backoff import TIKV_RPC
 from pytikv.client.connections.middleware import AnyChannel, AnyPool
 from pytikv.client.connections.rpcs import Rpc
@@ -58,7 +58,7 @@ class RemoteView:
         # Direct references for the fast path.
         self._now = cluster.rt.now
         # The time of a service class can change at any time, so it is treated like an ambient setting.
-        self._ambient = current_ambient if config.service_class is None else _always_ambient
+        self._ambient = stored_ambient if config.service_class is None else _always_ambient
         self._region_key = memcomparable.encode if codec.is_memcomparable else None
         self._find_cached = cluster.regions.locate
         self._channel: Callable[[str, float], Coroutine[Any, Any, AnyChannel]] = cluster.pool.channel
@@ -182,15 +182,15 @@ class RemoteView:
         elif at_leader:
             region = self._find_cached(to if self._region_key is None else self._region_key(to), now)
         if region is not None and now < region.leader.store.sound_until:
-            route, ambient = region.leader, self._ambient()
-            if ambient is None:
+            route = region.leader
+            if self._ambient() is None:
                 contexts = self._scan_contexts if is_scan else self._contexts
                 deadline = now + contexts.usual_s
                 context = route.contexts.get(contexts.key) if extra is NO_EXTRA else None
                 if context is None:
                     context = contexts.kept(region.meta, route, extra.fields)
             else:
-                context, deadline = self._ambient_context(region, now, ambient, extra, is_scan)
+                context, deadline = self._ambient_context(region, now, extra, is_scan)
             if context:
                 result: RpcResult
                 way = route.store.way
@@ -225,9 +225,7 @@ class RemoteView:
                 raise
             return self._call(began, FailedAttempt(region, (route.peer, patience.error()), 0.0, patience.way))
 
-    def _ambient_context(
-        self, region: CachedRegion, now: float, ambient: Ambient, extra: Extra, is_scan: bool
-    ) -> tuple[bytes, float]:
+    def _ambient_context(self, region: CachedRegion, now: float, extra: Extra, is_scan: bool) -> tuple[bytes, float]:
         """Return the context and the deadline of a call with ambient settings.
 
         The context is empty if the call has no time left or a user token.
@@ -235,7 +233,7 @@ class RemoteView:
         deadline = end_of_call(now, self.config)
         if not is_scan:
             deadline = min(deadline, now + self.config.rpc_timeout)
-        whose = ambient.context
+        whose = current_context()
         if deadline <= now or (whose is not None and whose.user_token is not None):
             return b"", deadline
         return self._contexts.make(region.meta, region.leader, deadline - now, extra, whose), deadline
@@ -263,4 +261,4 @@ class RemoteView:
 
 
 def _always_ambient() -> Ambient:
-    return current_ambient() or _NOTHING
+    return stored_ambient() or _NOTHING
