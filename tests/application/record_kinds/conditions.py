@@ -30,6 +30,11 @@ class Path:
     def is_field(self) -> bool:
         return self.source == f"c.{self.field}"
 
+    def skip_if_untyped(self, model: Model) -> None:
+        """Leave out a step that needs the type of a nested value, if the variant does not know that type."""
+        if re.search(r"\['[yz]_", self.source) and model.has_limit("nested fields"):
+            raise Inapplicable
+
     def validate(self, model: Model) -> None:
         if self.is_in_document:
             model.refuse_by_limit("contents of documents")
@@ -124,7 +129,11 @@ class Test(Condition):
         for given in self.operands:
             if _has_plain_document(self.operand_type, given.value):
                 model.refuse_by_limit("contents of documents")
-        self._values(model)
+        try:
+            self._values(model)
+        except Refused:
+            self.path.skip_if_untyped(model)
+            raise
         # No row can have such an element, and a search of the index is refused like a write.
         is_indexed = any(index.is_each and index.parts[0].source == self.path.source for index in model.indexes())
         if is_indexed and self.operand_type.family in ("float", "bytes") and model.has_limit("types in an index"):
@@ -162,6 +171,8 @@ class FieldComparison(Condition):
         self.left.validate(model)
         self.right.validate(model)
         if _comparable_family(self.left.type) != _comparable_family(self.right.type):
+            self.left.skip_if_untyped(model)
+            self.right.skip_if_untyped(model)
             raise Refused("the fields have different types")
 
     def holds(self, model: Model, row: Row) -> bool:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import dataclasses
 import math
 import random
+import struct
 from datetime import UTC, date, datetime, timedelta, timezone
 from typing import Any, NamedTuple
 
@@ -50,6 +51,10 @@ def with_nanos(time: datetime, nanos: int) -> datetime:
 
 def without_nanos(value: Any) -> Any:
     return datetime.combine(value.date(), value.timetz()) if isinstance(value, FineTime) else value
+
+
+def float32(value: float) -> float:
+    return struct.unpack("f", struct.pack("f", value))[0]
 
 
 @dataclasses.dataclass(frozen=True)

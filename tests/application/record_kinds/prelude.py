@@ -132,10 +132,14 @@ def watched(db, table, write):
 class ArrowRow(dict):
     """A row of an Arrow stream, in which maps are lists of pairs and some columns have JSON."""
 
+    def __init__(self, columns, is_protobuf):
+        super().__init__({name.removesuffix(":json"): value for name, value in columns.items()})
+        self.is_protobuf = is_protobuf
 
-def arrow_rows(db, query):
-    found = query.arrow(db).read_all().to_pylist()
-    return [ArrowRow({name.removesuffix(":json"): value for name, value in row.items()}) for row in found]
+
+def arrow_rows(db, table, query):
+    is_protobuf = table.description.codec == "protobuf"
+    return [ArrowRow(row, is_protobuf) for row in query.arrow(db).read_all().to_pylist()]
 
 
 # --- files ------------------------------------------------------------------------------------------------------------
@@ -173,7 +177,8 @@ def parquet_file(columns):
 def loaded(db, table, source):
     """Load dicts or a file, skip the bad rows, and return the number of the others."""
     with contextlib.nullcontext(source) if isinstance(source, list) else source as rows:
-        return load(db, table, rows, max_errors=10, reset_fields=True).rows
+        report = load(db, table, rows, max_errors=10, reset_fields=True)
+    return report.rows
 
 
 def reloaded(db, table, exported, format_):

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import dataclasses
 import math
-import struct
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
-from tests.application.record_kinds.fields import COLORS, INT_RANGES, Type, without_nanos
+from tests.application.record_kinds.fields import COLORS, INT_RANGES, Type, float32, without_nanos
 from tests.application.record_kinds.limits import Variant
 
 if TYPE_CHECKING:
@@ -126,8 +125,8 @@ class Model:
                 return {name: self.operand(one, value[name]) for name, one in type_.fields.items()}
             case "enum" if value not in COLORS.values() and not self.has_limit("open enums"):
                 raise Refused("the enum has no such member")
-            case "float" if type_.name == "float" and _float32(value) != value and self.has_limit("32-bit floats"):
-                return _float32(value)
+            case "float" if type_.name == "float" and float32(value) != value and self.has_limit("32-bit floats"):
+                return float32(value)
             case "Timestamp" if value.tzinfo is None:
                 self.refuse_by_limit("times without a zone")
                 # The other kinds can store such times, but do not compare them with those that the rows have.
@@ -254,13 +253,6 @@ def leaves(type_: Type, value: Any) -> Iterator[tuple[Type, Any]]:
             yield from leaves(type_.item, one)
     else:
         yield type_, value
-
-
-def _float32(value: float) -> float:
-    try:
-        return struct.unpack("f", struct.pack("f", value))[0]
-    except OverflowError:
-        raise Inapplicable from None
 
 
 def _with_doubles(value: Any) -> Any:

@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import base64
 import enum
+import functools
 import json
+import math
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import msgspec
 from google.protobuf import json_format
+from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
+from google.protobuf.timestamp_pb2 import Timestamp
 
-from tests.application.record_kinds.fields import EPOCH, Type, message_name, with_nanos
+from tests.application.record_kinds.fields import COLORS, EPOCH, Type, float32, message_name, with_nanos
 from tests.application.record_kinds.prelude import ArrowRow
 
 
@@ -24,7 +28,7 @@ def plain(type_: Type, value: Any, *, is_computed: bool = False) -> Any:
     if value is None:
         return None
     if isinstance(value, ArrowRow):
-        return _from_arrow(type_, value)
+        return _from_arrow(type_, value, value.is_protobuf)
     if isinstance(value, enum.Enum):
         return value.value
     if type_.name == "record":
@@ -88,30 +92,44 @@ def _from_dict_of_fields(type_: Type, value: Any) -> Any:
     return value
 
 
-def _from_arrow(type_: Type, value: Any, *, is_json: bool = False) -> Any:
+def _from_arrow(type_: Type, value: Any, is_protobuf: bool, *, is_json: bool = False) -> Any:
     """Convert a value of Arrow. A column of a type that Arrow lacks has strings, which are JSON."""
     if isinstance(value, str) and not type_.is_scalar and not is_json:
-        return _from_arrow(type_, json.loads(value), is_json=True)
+        value, is_json = json.loads(value), True
     if value is None:
         return None
+    convert = functools.partial(_from_arrow, is_protobuf=is_protobuf, is_json=is_json)
     if type_.name == "record":
-        return {name: _from_arrow(one, value[name], is_json=is_json) for name, one in type_.fields.items()}
+        defaults = {name: one.default for name, one in type_.fields.items() if is_json and is_protobuf}
+        return {name: convert(one, (defaults | value)[name]) for name, one in type_.fields.items()}
     if type_.name == "list":
-        return [_from_arrow(type_.item, one, is_json=is_json) for one in value]
+        return [convert(type_.item, one) for one in value]
     if type_.name == "map":
         convert_key = int if type_.key.family == "int" else str
-        return {convert_key(key): _from_arrow(type_.item, one, is_json=is_json) for key, one in dict(value).items()}
-    return _from_json(type_, value) if is_json else value
+        return {convert_key(key): convert(type_.item, one) for key, one in dict(value).items()}
+    if not is_json:
+        return value
+    return _from_json_of_protobuf(type_, value) if is_protobuf else _from_json(type_, value)
 
 
 def _from_json(type_: Type, value: Any) -> Any:
-    if type_.name == "union" and isinstance(value, float) and value.is_integer():
-        return int(value)
-    if type_.name == "bytes":
+    if type_.name == "bytes" and isinstance(value, str):
         return base64.b64decode(value)
     if type_.is_time:
         return msgspec.convert(value, datetime if type_.name == "Timestamp" else timedelta)
-    return value
+    return math.inf if type_.family == "float" and value == "Infinity" else value
+
+
+def _from_json_of_protobuf(type_: Type, value: Any) -> Any:
+    if type_.is_time:
+        time = Timestamp() if type_.name == "Timestamp" else Duration()
+        time.FromJsonString(value)
+        return _unheld(type_, time)
+    if type_.family == "int" or (type_.name == "union" and isinstance(value, float)):
+        return int(value)
+    if type_.name == "float":
+        return float32(float(value))
+    return COLORS.get(value, value) if type_.name == "enum" else _from_json(type_, value)
 
 
 def canonical(value: Any) -> str:

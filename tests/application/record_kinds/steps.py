@@ -377,6 +377,7 @@ class _Steps:
         def compute(model: Model, rows: list[Row]) -> Any:
             path.validate(model)
             if is_sum and path.type.family not in summable:
+                path.skip_if_untyped(model)
                 raise Refused("these values have no sum")
             values = [without_nanos(value) for row in rows if (value := path.read(row)) is not None]
             if function == "Count":
@@ -463,7 +464,7 @@ class _Steps:
             _refuse_arrow_misfits(model, rows)
             return rows
 
-        return Step(f"arrow_rows(db, {query.source})", meaning, list_of, is_ordered=False)
+        return Step(f"arrow_rows(db, t, {query.source})", meaning, list_of, is_ordered=False)
 
     def export(self) -> Step:
         """Export the table, delete its rows, and load the file."""
