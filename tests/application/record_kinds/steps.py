@@ -496,6 +496,8 @@ class _Steps:
                 try:
                     empty = {name: one.default for name, one in model.row.fields.items()}
                     values = {name: record[name] for name in empty} | (wrong if record is records[0] else {})
+                    if format_ == "csv":
+                        _refuse_ambiguous_cells(model, values)
                     model.write([model.changed(empty, values)])
                     written += 1
                 except Refused:
@@ -506,7 +508,8 @@ class _Steps:
             return self._load_parquet(records, meaning)
         if format_ == "dicts":
             lines = [record | _unmarked(wrong) if record is records[0] else record for record in records]
-            return _write(f"loaded(db, table, {literal(lines)})", meaning)
+            dicts = [_without_null_unions(draw.row, line) for line in lines]
+            return _write(f"loaded(db, table, {literal(dicts)})", meaning)
         text = self._file_text(format_, records, wrong)
         call = "loaded_by_command" if draw.chance(0.15) else "loaded"
         return _write(f"{call}(db, table, text_file({format_!r}, {text!r}))", meaning)
@@ -556,10 +559,11 @@ class _Steps:
 
     def _word(self, name: str) -> tuple[Given, str]:
         """Draw a value of a scalar field, and return it with its text. An empty word would mean None."""
+        # A leading "=" would join the operator of a condition.
         type_ = self._fields[name]
         if type_.family in cells.WRONG_CELLS and self._draw.chance(_WRONG_SHARE):
             return Given("", []), "abc?"
-        while (value := without_nanos(self._draw.value(type_, may_be_none=False))) in ("", b""):
+        while (value := without_nanos(self._draw.value(type_, may_be_none=False))) in ("", b"", "=1"):
             pass
         return Given("", value), cells.cell(type_, value)
 
@@ -572,6 +576,7 @@ class _Steps:
 
         def meaning(model: Model) -> list[str]:
             condition.validate(model)
+            _refuse_ambiguous_cells(model, {name: given.value})
             return [str(key) for key, row in model.stored.items() if condition.holds(model, row)]
 
         source = f"queried_by_command(db, table, {name + sign + text!r}, with_class={has_class})"
@@ -587,6 +592,7 @@ class _Steps:
             def update(model: Model) -> None:
                 if key not in model.stored:
                     raise Refused("there is no such row")
+                _refuse_ambiguous_cells(model, {name: given.value})
                 model.write([model.changed(model.stored[key], {name: given.value})])
 
             return _write(f"ignore(command(db, table, 'update', {str(key)!r}, {f'--set={name}={text}'!r}))", update)
@@ -608,16 +614,34 @@ def _unmarked(values: Row) -> Row:
     return {name: one.value if isinstance(one, _Bad) else one for name, one in values.items()}
 
 
+def _with_members(type_: Type, value: Any, convert: Callable[[Type, Any], Any]) -> Any:
+    """Return `value` with `convert` applied to each part, the innermost first. A value of another class stays."""
+    if type_.name == "record" and isinstance(value, dict):
+        value = {name: _with_members(type_.fields[name], one, convert) for name, one in value.items()}
+    elif type_.name == "map" and isinstance(value, dict):
+        value = {key: _with_members(type_.item, one, convert) for key, one in value.items()}
+    elif type_.name == "list" and isinstance(value, list):
+        value = [_with_members(type_.item, one, convert) for one in value]
+    return convert(type_, value)
+
+
 def _to_microseconds(type_: Type, value: Any) -> Any:
-    if value is None:
-        return None
-    if type_.name == "record":
-        return {name: _to_microseconds(one, value[name]) for name, one in type_.fields.items()}
-    if type_.name == "map":
-        return {key: _to_microseconds(type_.item, one) for key, one in value.items()}
-    if type_.name == "list":
-        return [_to_microseconds(type_.item, one) for one in value]
-    return without_nanos(value)
+    return _with_members(type_, value, lambda _, one: without_nanos(one))
+
+
+def _without_null_unions(type_: Type, value: Any) -> Any:
+    def convert(part: Type, one: Any) -> Any:
+        if part.name != "record" or not isinstance(one, dict):
+            return one
+        return {name: member for name, member in one.items() if cells.is_written(part.fields[name], member)}
+
+    return _with_members(type_, value, convert)
+
+
+def _refuse_ambiguous_cells(model: Model, values: Row) -> None:
+    for name, value in values.items():
+        if model.row.fields[name].is_wrapped and isinstance(value, str) and value.startswith('{"value":'):
+            model.refuse_by_limit("wrappers in cells")
 
 
 def _sum(values: list[Any], divisor: int | None) -> Any:
