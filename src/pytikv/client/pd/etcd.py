@@ -26,9 +26,9 @@ async def call_etcd(pd: PdClient, method: str, request: Message, parse: Callable
     return answer.message
 
 
-async def read_range(pd: PdClient, key: str, deadline: float, *, end: str = "") -> Any:
-    """Return a list with the pair of `key`, or with the first pair before `end`. It is empty if there is none."""
-    request = etcd.RangeRequest(key=key.encode(), range_end=end.encode(), limit=1)
+async def read_range(pd: PdClient, key: str, deadline: float, *, end: str = "", limit: int = 1) -> Any:
+    """Return a list with the pair of `key`, or with the first `limit` pairs (0: all) before `end`. It may be empty."""
+    request = etcd.RangeRequest(key=key.encode(), range_end=end.encode(), limit=limit)
     return (await call_etcd(pd, "Range", request, etcd.RangeResponse.FromString, deadline)).kvs
 
 

@@ -543,7 +543,7 @@ class Pd:
     def Range(self, request: Any) -> Any:
         first, last = request.key.decode(), request.range_end.decode()
         found = [key for key in sorted(self.etcd) if (first <= key < last if last else key == first)]
-        pairs = [(key, *self.etcd[key]) for key in found[: request.limit]]
+        pairs = [(key, *self.etcd[key]) for key in found[: request.limit or None]]
         return etcdserverpb.RangeResponse(
             header={"cluster_id": 1, "member_id": 2},
             kvs=[{"key": key.encode(), "value": value, "mod_revision": revision} for key, value, revision in pairs],
@@ -700,7 +700,6 @@ def test_readers_of_an_old_pd_find_the_transaction_safe_point() -> None:
         # Only this key is left while TiDB restarts.
         ("/tidb/ddl/global_schema_version", True),
         ("/keyspaces/tidb/5/tidb/ddl/global_schema_version", False),
-        ("/tidb/server/minstartts/1", False),
     ],
 )
 def test_tidb_manages_the_safe_point_of_its_clusters(old: bool, keyspace_id: int, key: str, holds: bool) -> None:
@@ -709,6 +708,20 @@ def test_tidb_manages_the_safe_point_of_its_clusters(old: bool, keyspace_id: int
     state = run(PdGc(pd, keyspace_id).advance_txn_safe_point(140, 9.0))
     assert ("TiDB" in state.blocker) is holds
     assert (state.txn_safe_point == 140) is not holds
+
+
+@pytest.mark.parametrize("old", [True, False])
+def test_the_safe_point_stays_below_the_transactions_of_a_tidb_in_a_keyspace(old: bool) -> None:
+    pd = Pd(old=old)
+    for server, start_ts in {"a": b"139", "b": b"130", "c": b"150", "d": b"?"}.items():
+        pd.etcd[f"/tidb/server/minstartts/{server}"] = start_ts, 1
+    collector = PdGc(pd, NULL_KEYSPACE_ID)
+    state = run(collector.advance_txn_safe_point(120, 9.0))
+    assert (state.txn_safe_point, state.blocker) == (120, "")
+    for _ in range(2):
+        state = run(collector.advance_txn_safe_point(140, 9.0))
+        assert state.txn_safe_point == 129
+        assert state.blocker == "a transaction of TiDB at 130 (/tidb/server/minstartts/b)"
 
 
 def test_the_cluster_follows_tidb_in_a_keyspace_with_its_own_safe_points() -> None:

@@ -15,6 +15,7 @@ collectors, such as TiDB, do not take this care. Therefore the keyspace's reader
 and its barriers are also set for the cluster.
 
 If TiDB uses the cluster, TiDB collects the garbage by its own settings, and the transaction safe point is left to TiDB.
+A TiDB inside a keyspace does not collect, so the safe point stays below its running transactions.
 
 Sources: pd server/gc_service.go, pkg/gc/gc_state_manager.go, pkg/gc/safepoint.go and server/api (8.5); client-go
 tikv/gc.go, tikv/split_region.go.
@@ -89,6 +90,10 @@ class PdGc:
         gc_safe_point = (await self._call("GetGCSafePoint", pdpb.GetGCSafePointRequest(), deadline)).safe_point
         return GcState(max(gc_safe_point, await txn_safe_point(self._pd, deadline)), gc_safe_point)
 
+    async def has_tidb(self, deadline: float) -> bool:
+        """Return whether TiDB collects the garbage of the cluster."""
+        return await has_tidb(self._pd, None, deadline)
+
     # --- collecting ---------------------------------------------------------------------------------------------------
 
     async def advance_txn_safe_point(self, target: int, deadline: float) -> GcState:
@@ -96,9 +101,11 @@ class PdGc:
         state = await self._state_of(_CLUSTER, deadline, may_be_upgraded=True)
         if target <= state.txn_safe_point:
             return state
-        if await has_tidb(self._pd, None, deadline):
+        if await self.has_tidb(deadline):
             return dataclasses.replace(state, blocker=_TIDB)
-        limit = await self._prepare(target, deadline)
+        wanted = min([_Limit(target), *await _tidb_transactions(self._pd, deadline)])
+        limit = await self._prepare(wanted.ts, deadline)
+        limit = _Limit(limit.ts, limit.blocker or wanted.blocker)
         if limit.ts <= state.txn_safe_point:
             return dataclasses.replace(state, blocker=limit.blocker)
         granted = await self._advance_txn(_CLUSTER, limit.ts, deadline)
@@ -291,12 +298,15 @@ def _check_in_time(barrier_ts: int, safe_point: int) -> None:
 #   client that collects garbage writes the key for all readers.
 # * The signs of TiDB, which collects the garbage of its cluster or keyspace itself. The list of its servers is empty
 #   while they restart, but its schema version stays for good.
+# * The oldest start_ts of each TiDB server's running transactions, a decimal number. The key ends with its server. A
+#   server of a keyspace without its own safe points writes it without a prefix.
 #
-# A keyspace with its own safe points has both under a prefix. The functions raise like `PdClient`. Sources: client-go
+# A keyspace with its own safe points has these under a prefix. The functions raise like `PdClient`. Sources: client-go
 # tikv/compatible_txn_safe_point_loader.go, PD pkg/utils/keypath; TiDB pkg/ddl/util; etcd api/etcdserverpb.
 
 _SAFE_POINT: Final = "/tidb/store/gcworker/saved_safe_point"
 _TIDB_SERVERS: Final = "/tidb/server/info/"
+_TIDB_MIN_START_TS: Final = "/tidb/server/minstartts/"
 _TIDB_SCHEMA: Final = "/tidb/ddl/global_schema_version"
 
 
@@ -329,6 +339,19 @@ async def has_tidb(pd: PdClient, keyspace_id: int | None, deadline: float) -> bo
         return bool(await read_range(pd, servers, deadline, end=servers[:-1] + "0"))
     except UnsupportedByServer:
         return False
+
+
+async def _tidb_transactions(pd: PdClient, deadline: float) -> list[_Limit]:
+    """Return a limit just below the oldest running transaction of each TiDB server."""
+    try:
+        pairs = await read_range(pd, _TIDB_MIN_START_TS, deadline, end=_TIDB_MIN_START_TS[:-1] + "0", limit=0)
+    except UnsupportedByServer:
+        return []
+    return [
+        _Limit(int(pair.value) - 1, f"a transaction of TiDB at {int(pair.value)} ({pair.key.decode(errors='replace')})")
+        for pair in pairs
+        if pair.value.isdigit()
+    ]
 
 
 async def _saved(pd: PdClient, deadline: float) -> tuple[int, int]:
