@@ -11,6 +11,7 @@ from typer.testing import CliRunner
 import pytikv
 from pytikv.backup import backup
 from pytikv.client.handover import connect_for_admin
+from pytikv.client.txn.gc.barrier_names import StoredName
 from tests.support.command_line import app_for
 from tests.support.paths import ROOT
 
@@ -74,7 +75,7 @@ def collect(url, *, ignoring=None):
     """Collect all garbage, like a collector that does not respect the barrier `ignoring`."""
     with connect_for_admin(pytikv.TransactionClient, url) as db:
         if ignoring:
-            db.delete_gc_barrier(ignoring)
+            db.delete_gc_barrier(StoredName(ignoring))
         # The safe point is a whole millisecond, which must lie after everything so far.
         began = db.current_timestamp()
         while (report := db.gc(life_time=0)).target <= began:

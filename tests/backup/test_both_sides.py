@@ -27,6 +27,7 @@ from pytikv.backup import (
 )
 from pytikv.backup.folder.folders import Folder
 from pytikv.client.txn.admin.followers import NOTE_PREFIX
+from pytikv.client.txn.gc.barrier_names import StoredName
 from pytikv.tools.bench.stores import TxnStore, drive
 from tests.backup.following import IMPATIENT_COMMAND, at_once, restored, running
 from tests.backup.running import command
@@ -167,7 +168,7 @@ def test_a_follower_that_cannot_begin_does_not_hold_back_garbage_collection(data
         function(source, folder if function is backup else data.new(), follow=True)
     with pytikv.TransactionClient.connect(source) as db:
         # The barrier of the snapshot lasts only for minutes.
-        db.delete_gc_barrier(re.search(r"pytikv-(backup|copy)-\d+", db.gc(life_time=0).blocker)[0])
+        db.delete_gc_barrier(StoredName(re.search(r"pytikv-(backup|copy)-\d+", db.gc(life_time=0).blocker)[0]))
         assert not db.gc(life_time=0).blocker
 
 

@@ -28,6 +28,7 @@ from pytikv.backup.folder.folders import Folder
 from pytikv.backup.follow import following, log_writer, mirror, steps
 from pytikv.client.regions.features import Feature
 from pytikv.client.txn.admin.followers import NOTE_PREFIX
+from pytikv.client.txn.gc.barrier_names import StoredName
 from pytikv.client.watch import spill
 from pytikv.tools.doctor import maintenance_rules, operations
 from tests.backup.following import at_once, restored, running, unwitnessed
@@ -227,7 +228,7 @@ def test_garbage_collection_waits_for_a_dead_follower_until_the_barrier_is_gone(
         with either.running(source):
             assert either.pairs() == data.txn(source)
         data.put(source, {b"key_0002": None})
-        db.delete_gc_barrier(barrier)
+        db.delete_gc_barrier(StoredName(barrier))
         db.gc(life_time=0)
     for _ in range(2):
         with pytest.raises(ChangesLost, match="garbage collection has removed") as lost:
@@ -245,7 +246,7 @@ def test_a_paused_follower_leaves_at_once_and_keeps_its_history(data, either, in
     with pytikv.TransactionClient.connect(source) as db:
         # The snapshot's own barrier lasts only for minutes.
         while "pytikv-follow-" not in (blocker := db.gc(life_time=0).blocker):
-            db.delete_gc_barrier(re.search(r"pytikv-[\w-]+", blocker)[0])
+            db.delete_gc_barrier(StoredName(re.search(r"pytikv-[\w-]+", blocker)[0]))
     assert either.catch_up(source).continued
     assert either.pairs() == data.txn(source)
 

@@ -13,6 +13,7 @@ import pytest
 import pytikv
 from pytikv.backup import BackupError, VerifyFailed, backup, copy, restore, unfinished, verify
 from pytikv.client.txn.for_tables.barrier import HeldBarrier
+from pytikv.client.txn.gc.barrier_names import StoredName
 from pytikv.model import Table
 from pytikv.model.export import export
 from tests.backup.running import collect
@@ -101,7 +102,7 @@ def test_a_barrier_is_renewed_until_its_block_ends(data, monkeypatch):
     with pytikv.TransactionClient.connect(url) as db:
         monkeypatch.setattr("pytikv.client.txn.for_tables.barrier.BARRIER_TTL_S", 2)
         with HeldBarrier(db, "test") as ts:
-            db.delete_gc_barrier(f"pytikv-test-{ts}")
+            db.delete_gc_barrier(StoredName(f"pytikv-test-{ts}"))
             renewed = threading.Event()
             original = pytikv.AsyncTransactionClient.set_gc_barrier
 

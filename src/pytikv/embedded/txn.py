@@ -164,6 +164,9 @@ class EmbeddedPd(EmbeddedView):
         barriers = self._pd.gc_states.barriers(now_s)
         return [GcBarrier(one.service_id, one.ts, one.expires_at_s - now_s) for one in barriers]
 
+    async def has_tidb(self, deadline: float) -> bool:
+        return False
+
     async def _ask_pd(self, question: Callable[..., Any], *args: object) -> Any:
         try:
             response = await self.rt.run_blocking(question, *args)

@@ -63,7 +63,7 @@ def test_barriers_take_a_positive_timedelta(db):
     db.set_gc_barrier("report", ts, HOUR)
     with db.watch(keep="reader", keep_ttl=2 * HOUR):
         barriers = db._rt.run(db._core._backend.gc_barriers(db._core._deadline()))
-    hours = {barrier.name: round(barrier.ttl_s / 3600) for barrier in barriers}
+    hours = {barrier.name.partition("@")[0]: round(barrier.ttl_s / 3600) for barrier in barriers}
     assert (hours["report"], hours["reader"]) == (1, 2)
     for name in ("report", "reader"):
         db.delete_gc_barrier(name)

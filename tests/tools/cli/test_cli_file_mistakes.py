@@ -9,6 +9,7 @@ import time
 import pytest
 
 import pytikv
+from pytikv.client.txn.gc.barrier_names import StoredName
 from pytikv.model import Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
@@ -148,7 +149,7 @@ def test_an_export_that_cannot_be_resumed_begins_again(db, folder, is_unix_time)
     ledger = folder / ".out.csv.export" / "job.jsonl"
     record, *parts = ledger.read_text().splitlines(keepends=True)
     held = json.loads(record)
-    db.delete_gc_barrier(f"pytikv-export-{held['ts']}")
+    db.delete_gc_barrier(StoredName(f"pytikv-export-{held['ts']}"))
     members.put(db, Member("2", "Bo"))
     if is_unix_time:
         ledger.write_text("".join([json.dumps(held | {"ts": int(time.time())}) + "\n", *parts]))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import shlex
 import threading
+import types
 from collections.abc import Callable
 from typing import Any
 
@@ -13,6 +14,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 import pytikv
+from pytikv.client.txn.gc import life_times
 from pytikv.tools.cli.txn import _words_of_line
 from tests.support.command_line import on_disk
 from tests.support.serving import Serving
@@ -193,6 +195,25 @@ def test_gc_at_regular_intervals(run: Run, monkeypatch: pytest.MonkeyPatch) -> N
     assert done.code == 130
     assert len(done.json_lines()) == 2
     assert "failed, will be retried: busy" in done.err
+
+
+def test_gc_every_protects_its_life_time(run: Run, url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    protected, protect = threading.Event(), life_times.protect
+
+    async def protect_and_tell(*arguments):
+        await protect(*arguments)
+        protected.set()
+
+    def interrupt(seconds):
+        assert protected.wait(100)
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(life_times, "protect", protect_and_tell)
+    monkeypatch.setattr("pytikv.tools.cli.gc.time", types.SimpleNamespace(sleep=interrupt))
+    run("txn", "put", "k", "v")
+    assert run("gc", "--every", "5", "--life-time", "1h").code == 130
+    assert "pytikv-life-time-3600s" in run("gc", "--life-time", "0").err
+    assert run("gc", "--delete-barrier", "pytikv-life-time-3600s", "--yes").code == 0
 
 
 def test_only_a_word_that_begins_with_a_hash_is_a_comment(run):

@@ -34,7 +34,7 @@ def test_once_collects_sweeps_and_reports(store):
     assert (done.code, events.keys()) == (0, {"turn", "gc", "sweep", "finding"})
     assert (events["sweep"]["deleted"], events["finding"]["kind"]) == (3, "gc_barrier")
     assert events["gc"]["safe_point"] == store.db.gc_state().gc_safe_point > 0
-    assert "`pytikv gc --delete-barrier 'yearly report'`" in store.run(*ONCE).err
+    assert "`pytikv gc --delete-barrier 'yearly report@DEFAULT'`" in store.run(*ONCE).err
 
 
 def test_an_embedded_store(tables, run, tmp_path):

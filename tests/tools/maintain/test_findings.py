@@ -8,6 +8,7 @@ import pytest
 import pytikv
 from pytikv import backup
 from pytikv.client.txn.for_tables.access import core_of, runtime_of
+from pytikv.client.txn.gc.barrier_names import StoredName
 from pytikv.client.txn.reads.scan import SnapshotScan
 from pytikv.jobs.parts import Label
 from pytikv.model import Table
@@ -90,7 +91,7 @@ def test_a_healthy_store_has_no_findings(store):
 @pytest.mark.tikv("8.5")
 def test_an_old_pd_lists_its_barriers_too(store):
     old_barrier(store)
-    assert [finding["subject"] for finding in store.findings()] == ["yearly report"]
+    assert [finding["subject"] for finding in store.findings()] == ["yearly report@DEFAULT"]
 
 
 @pytest.mark.long
@@ -100,16 +101,24 @@ def test_a_barrier_of_a_keyspace_with_its_own_safe_points_is_named_once(store):
         old_barrier(dataclasses.replace(store, db=own))
     (finding,) = store.findings()
     assert "with the URL of keyspace" in finding["advice"]
-    words = ("gc", "--delete-barrier", "yearly report", "--yes")
+    words = ("gc", "--delete-barrier", "yearly report@own", "--yes")
     assert "is still there" in store.run(*words).err
     assert store.run(*words, "--url", f"{store.server.url}/own").code == 0
     assert store.findings() == []
 
 
+def test_a_barrier_of_an_earlier_release_is_deleted_by_its_plain_name(store):
+    old_barrier(store)
+    store.db.set_gc_barrier(StoredName("yearly report"), store.db.current_timestamp(), 60)
+    assert [store.run("gc", "--delete-barrier", "yearly report", "--yes").code for _ in range(2)] == [0, 1]
+    assert kinds(store.findings()) == ["gc_barrier"]
+
+
 def test_a_barrier_is_deleted_only_with_its_name_and_a_confirmation(store):
     old_barrier(store)
     assert "there is no barrier 'yearly'" in store.run("gc", "--delete-barrier", "yearly", "--yes").err
-    assert "add --yes" in store.run("gc", "--delete-barrier", "yearly report").err
+    assert "add --yes" in store.run("gc", "--delete-barrier", "yearly report@DEFAULT").err
+    assert "as in 'yearly report@DEFAULT'" in store.run("gc", "--delete-barrier", "yearly report", "--yes").err
     assert kinds(store.findings()) == ["gc_barrier"]
 
 

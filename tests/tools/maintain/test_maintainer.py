@@ -8,6 +8,7 @@ import pytest
 
 from pytikv.client.base import client_config
 from pytikv.client.txn.gc import pd_gc
+from pytikv.client.txn.gc.barrier_names import StoredName
 from pytikv.testing.sim import World
 from pytikv.tools.doctor.findings import Finding, Kind, Severity
 from pytikv.tools.doctor.scope import Scope
@@ -136,7 +137,7 @@ def test_two_copies_do_not_go_on_working_after_the_barrier_was_deleted(play):
         while len(active(*copies)) < 2:
             await cluster.here.sleep(0.05)
             for barrier in cluster.server.pd.gc_states.barriers(0):
-                await db.delete_gc_barrier(barrier.service_id)
+                await db.delete_gc_barrier(StoredName(barrier.service_id))
         await cluster.here.sleep(TTL_S + 2 * RENEW_S)
         assert len(active(*copies)) == 1
 

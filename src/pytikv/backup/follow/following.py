@@ -27,6 +27,7 @@ from pytikv.calls.current import current_deadline
 from pytikv.client.handover import watch_log
 from pytikv.client.txn.admin.followers import BARRIER_PREFIX, NOTE_PREFIX, Note, decode_note
 from pytikv.client.txn.blocking.client import Snapshot, Transaction
+from pytikv.client.txn.gc.barrier_names import StoredName
 from pytikv.client.watch.blocking import Watch
 from pytikv.client.watch.changes import HIDDEN_SOURCE, Change
 from pytikv.errors import DeadlineExceeded, InvalidArgument, Outcome, SnapshotTooOld, TikvError, format_key
@@ -373,4 +374,4 @@ def _key(follower_id: str) -> bytes:
 
 
 def _barrier(follower_id: str) -> str:
-    return BARRIER_PREFIX + follower_id
+    return StoredName(BARRIER_PREFIX + follower_id)

@@ -219,7 +219,7 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
                 after the beginning of the watch. A Unix time is refused.
             ordered: with False, each change comes as soon as it is committed, and only each key is in order.
             keep: the name of a GC barrier that keeps the changes until they are confirmed with `done`. Each reader in
-                the cluster needs its own name. The barrier is no stored position: pass `start_ts` to continue.
+                a keyspace needs its own name. The barrier is no stored position: pass `start_ts` to continue.
             keep_ttl: how long the barrier stays after the watch has ended, in seconds or as a timedelta.
             progress: `transactions` returns a progress mark after so many seconds without a change.
             buffer_bytes: the memory for changes that were not read yet. A larger backlog stays in the stores, and is

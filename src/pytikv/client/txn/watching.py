@@ -12,6 +12,7 @@ from pytikv.client.txn.admin.deletion_notes import notes_due_after
 from pytikv.client.txn.admin.locks import scan_page
 from pytikv.client.txn.backend.interface import WATCHES, TxnBackend, shared_service
 from pytikv.client.txn.backend.key_errors import user_key
+from pytikv.client.txn.gc.barrier_names import stored_name
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.options import ReadOptions
 from pytikv.client.txn.reads.restores import ended_between, last_restore
@@ -85,7 +86,9 @@ class _History:
         return start_key[size:], end_key[size:]
 
     async def set_barrier(self, name: str, ts: int, ttl_s: int) -> None:
-        await self._backend.set_gc_barrier(name, ts, ttl_s, self._deadline())
+        await self._backend.set_gc_barrier(
+            stored_name(name, self._backend.config.keyspace), ts, ttl_s, self._deadline()
+        )
 
     async def resolve_expired(self, start_key: bytes, end_key: bytes, ts: int) -> Holder | int:
         now = await self.now()

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 from pytikv.client.txn.admin.followers import BARRIER_PREFIX, NOTE_PREFIX, decode_note
 from pytikv.client.txn.backend.interface import GcBarrier
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.gc import pd_gc
+from pytikv.client.txn.gc.life_times import protected_life_times
 from pytikv.client.unfinished import RECORD_PREFIX, RESERVED_PREFIX
 from pytikv.errors import StorageError, TikvError, format_key
 from pytikv.jobs.stored import list_jobs
@@ -20,17 +20,11 @@ from pytikv.jobs.stored_kinds import UNNAMED
 from pytikv.tools.doctor import evidence as ev
 from pytikv.tools.doctor.data import has_transactional_data
 from pytikv.tools.doctor.figures import seconds_between
-from pytikv.tools.doctor.life_times import protected_life_times
 from pytikv.tools.doctor.site import CannotCheck, Site
 from pytikv.types import Timestamp
 
 if TYPE_CHECKING:
     from pytikv.backup import BackupInfo, Unfinished
-
-
-async def has_tidb(site: Site, deadline: float) -> bool:
-    """Return whether TiDB collects the garbage of the cluster."""
-    return site.cluster is not None and await pd_gc.has_tidb(site.cluster.pd, None, deadline)
 
 
 async def collection(site: Site, deadline: float) -> ev.Collection:
@@ -46,7 +40,7 @@ async def collection(site: Site, deadline: float) -> ev.Collection:
         # A barrier in the future holds nothing back.
         tuple(_barrier(one, now) for one in sorted(barriers, key=lambda one: one.ts) if one.ts <= now),
         life_time_s=max([site.scope.life_time_s, *protected_life_times(barriers)]),
-        has_tidb=await has_tidb(site, deadline),
+        has_tidb=await txn.has_tidb(deadline),
     )
     if site.cluster is None or found.gc_safe_point:
         return found

@@ -18,6 +18,7 @@ from typing import Any, Final, NamedTuple
 
 from pytikv.client.kubernetes import plain_target
 from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.gc import life_times
 from pytikv.errors import ConfigError, InvalidArgument, TikvError
 from pytikv.model import Progress, Table
 from pytikv.model.storage.walk import BATCH, Pace
@@ -27,7 +28,6 @@ from pytikv.observe.redaction import free_of_values, redacted_error, redacted_te
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
-from pytikv.tools.doctor import life_times, operations
 from pytikv.tools.doctor.examine import CHECKS, Check, run_check
 from pytikv.tools.doctor.scope import Scope
 from pytikv.tools.doctor.site import Site, open_db
@@ -39,7 +39,6 @@ logger: Final = logging.getLogger("pytikv")
 _CHECK_S: Final = 60.0
 _CLOSE_S: Final = 2.0
 _PAUSE_S: Final = 0.002
-_PROTECT_EVERY_S: Final = 300.0
 
 Work = Callable[[], Coroutine[Any, Any, None]]
 
@@ -124,7 +123,7 @@ class Maintainer:
         tasks = [self._work_whenever_possible(), self._examine_regularly()]
         if self._has_long_life_time:
             # The barrier must not depend on the turn, or expire during a long pause between two collections.
-            tasks.append(self._repeat("life time", self._protect_life_time, _PROTECT_EVERY_S))
+            tasks.append(self._repeat("life time", self._protect_life_time, life_times.PROTECT_EVERY_S))
         await self._rt.gather(*tasks)
 
     async def run_once(self) -> None:
@@ -202,26 +201,20 @@ class Maintainer:
         self._status.note_attempt(task)
         return True
 
-    async def _has_tidb(self) -> bool:
-        return await operations.has_tidb(self._site, self._rt.now() + self._site.config.timeout)
-
     async def _protect_life_time(self) -> None:
-        # A barrier would also hold back TiDB, whose own setting decides in its cluster.
-        if not await self._has_tidb():
-            await life_times.protect(self._site.need_txn(), self._site.scope.life_time_s)
+        await life_times.protect(self._site.need_txn(), self._site.scope.life_time_s)
 
     async def _collect(self) -> None:
-        has_tidb, life_time_s = await self._has_tidb(), self._site.scope.life_time_s
+        life_time_s = self._site.scope.life_time_s
+        has_tidb = await self._site.need_txn().has_tidb(self._rt.now() + self._site.config.timeout)
         self._status.note_skip("gc", "TiDB collects the garbage of this cluster" if has_tidb else "")
         if has_tidb:
             return
         if self._has_long_life_time:
             await life_times.protect(self._site.need_txn(), life_time_s)
         report = await self._db.gc(life_time_s)
-        # This copy's own barrier is always a moment older than the target, which is not worth reporting.
-        if life_times.barrier_name(life_time_s) in report.blocker:
-            report = dataclasses.replace(report, blocker="")
-        self._status.note_collection(report)
+        blocker = life_times.other_blocker(report.blocker, life_time_s)
+        self._status.note_collection(dataclasses.replace(report, blocker=blocker))
 
     async def _sweep(self, label: str, table: Table[Any], state: Unattended) -> None:
         task, snapshot = f"sweep {label}", await self._db.snapshot()

@@ -297,7 +297,7 @@ async def test_regular_collections_go_on_after_a_failure_and_mention_a_barrier(n
         await node.rt.sleep(3500)
     assert [(one.levelname, one.message) for one in caplog.records if "garbage" in one.message] == [
         ("WARNING", "garbage collection failed and will be retried in 1000 s: PD is down"),
-        ("INFO", "garbage collection is held back by report"),
+        ("INFO", "garbage collection is held back by report@DEFAULT"),
     ]
 
 

@@ -4,6 +4,7 @@ import pytest
 
 import pytikv
 from pytikv.client.txn.for_tables.barrier import BARRIER_TTL_S, AsyncHeldBarrier, HeldBarrier
+from pytikv.client.txn.gc.barrier_names import StoredName
 from tests.support.txn_world import error_of, simulated
 
 
@@ -50,7 +51,7 @@ async def test_a_collection_that_has_passed_the_timestamp_is_reported_at_either_
     async with await connect(node) as db:
         barrier = AsyncHeldBarrier(db, "test")
         ts = await barrier.__aenter__()
-        await db.delete_gc_barrier(f"pytikv-test-{int(ts)}")
+        await db.delete_gc_barrier(StoredName(f"pytikv-test-{int(ts)}"))
         await db.gc(0)
         for step in (barrier.__aexit__(None, None, None), AsyncHeldBarrier(db, "test", ts).__aenter__()):
             assert isinstance(await error_of(step), pytikv.SnapshotTooOld)

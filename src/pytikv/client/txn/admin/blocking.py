@@ -49,13 +49,14 @@ class Administration[CoreT: AsyncAdministration](BlockingBase[CoreT]):
     def set_gc_barrier(self, name: str, ts: int, ttl: int | timedelta) -> None:
         """Keep the data of the timestamp `ts` readable for `ttl`, in seconds or as a timedelta.
 
-        The call replaces a barrier of the same name. Raises InvalidArgument if the safe point is already later, and for
-        a name with `.` or `..` between slashes.
+        The call replaces this keyspace's barrier of the same name. The barrier holds back the collection in all
+        keyspaces, and PD lists it as `NAME@KEYSPACE`. Raises InvalidArgument if the safe point is already later, and
+        for a name with `.` or `..` between slashes.
         """
         self._rt.run(self._core.set_gc_barrier(name, ts, ttl))
 
     def delete_gc_barrier(self, name: str) -> None:
-        """Remove a barrier. The barrier need not exist."""
+        """Remove a barrier of this keyspace. The barrier need not exist."""
         self._rt.run(self._core.delete_gc_barrier(name))
 
     def list_locks(

@@ -22,6 +22,7 @@ from pytikv.client.arguments import (
 from pytikv.client.base import AsyncBase
 from pytikv.client.observed import recorded
 from pytikv.client.txn.backend.interface import GcState, TxnBackend
+from pytikv.client.txn.gc.barrier_names import stored_name
 from pytikv.types import MAX_TIMESTAMP, Consistency
 
 if TYPE_CHECKING:
@@ -68,18 +69,20 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
     async def set_gc_barrier(self, name: str, ts: int, ttl: int | timedelta) -> None:
         """Keep the data of the timestamp `ts` readable for `ttl`, in seconds or as a timedelta.
 
-        The call replaces a barrier of the same name. Raises InvalidArgument if the safe point is already later, and for
-        a name with `.` or `..` between slashes.
+        The call replaces this keyspace's barrier of the same name. The barrier holds back the collection in all
+        keyspaces, and PD lists it as `NAME@KEYSPACE`. Raises InvalidArgument if the safe point is already later, and
+        for a name with `.` or `..` between slashes.
         """
         check_barrier_name(name)
         check_count("ts", ts, high=MAX_TIMESTAMP - 1)
+        name = stored_name(name, self._backend.config.keyspace)
         await self._backend.set_gc_barrier(name, ts, check_barrier_ttl("ttl", ttl), self._deadline())
 
     @recorded
     async def delete_gc_barrier(self, name: str) -> None:
-        """Remove a barrier. The barrier need not exist."""
+        """Remove a barrier of this keyspace. The barrier need not exist."""
         check_barrier_name(name)
-        await self._backend.delete_gc_barrier(name, self._deadline())
+        await self._backend.delete_gc_barrier(stored_name(name, self._backend.config.keyspace), self._deadline())
 
     @recorded
     async def list_locks(

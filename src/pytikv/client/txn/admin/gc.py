@@ -35,6 +35,7 @@ from pytikv.client.txn.admin.deletion_notes import remove_old_notes
 from pytikv.client.txn.admin.locks import resolve_locks
 from pytikv.client.txn.admin.range_task import OnProgress
 from pytikv.client.txn.backend.interface import GcState, TxnBackend, recorded_work
+from pytikv.client.txn.gc import life_times
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.errors import ConnectionFailed, DeadlineExceeded, TikvError
 from pytikv.observe.telemetry import forget_record
@@ -174,21 +175,27 @@ def _is_pending(state: GcState) -> bool:
 
 
 def start_collections(backend: TxnBackend, interval_s: float) -> Task[None]:
-    """Return a task that collects garbage after each `interval_s` seconds. Failures are logged."""
-    return backend.rt.spawn(_collect_regularly(backend, interval_s), name="garbage collection")
+    """Return a task that protects the client's life time, and collects garbage after each `interval_s` seconds."""
+    return backend.rt.spawn(_protect_and_collect(backend, interval_s), name="garbage collection")
 
 
-async def _collect_regularly(backend: TxnBackend, interval_s: float) -> None:
+async def _protect_and_collect(backend: TxnBackend, interval_s: float) -> None:
     forget_ambient()
     forget_record()
+    life_time = backend.config.gc_life_time
+    protection = life_times.protect_regularly(backend, life_time)
+    await backend.rt.gather(protection, _collect_regularly(backend, interval_s, life_time))
+
+
+async def _collect_regularly(backend: TxnBackend, interval_s: float, life_time: float) -> None:
     while True:
         await backend.rt.sleep(interval_s)
         try:
-            report = await recorded_work(backend, "client_gc", collect_garbage(backend, backend.config.gc_life_time))
+            report = await recorded_work(backend, "client_gc", collect_garbage(backend, life_time))
         except TikvError as error:
             logger.warning("garbage collection failed and will be retried in %g s: %s", interval_s, error)
             continue
-        if report.blocker:
+        if life_times.other_blocker(report.blocker, life_time):
             # Barriers and TiDB are normal, but in such a keyspace the option can never have an effect.
             level = logging.WARNING if report.blocker == _KEYSPACE_LEVEL else logging.INFO
             logger.log(level, "garbage collection is held back by %s", report.blocker)

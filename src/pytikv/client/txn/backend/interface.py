@@ -236,6 +236,10 @@ class TxnBackend(Backend, Protocol):
         """Return the barriers of all keyspaces that have not expired."""
         ...
 
+    async def has_tidb(self, deadline: float) -> bool:
+        """Return whether TiDB collects the garbage of the cluster."""
+        ...
+
     async def scatter_region(self, region_id: int, deadline: float) -> bool:
         """Ask PD to spread a region's peers over the stores, which it does later. Return False if it declines.
 

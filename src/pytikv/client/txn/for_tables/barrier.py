@@ -18,6 +18,7 @@ from typing import Final
 from pytikv.calls.current import forget_ambient
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.gc.barrier_names import StoredName
 from pytikv.errors import ClientClosed, InvalidArgument, SnapshotTooOld, TikvError
 from pytikv.observe.telemetry import forget_record
 from pytikv.rt.interface import Task
@@ -32,7 +33,7 @@ logger: Final = logging.getLogger("pytikv")
 
 def barrier_name(purpose: str, ts: int | None, owner: str = "") -> str:
     """Return the name of a held barrier."""
-    return f"pytikv-{purpose}-{ts}" + (f"-{owner}" if owner else "")
+    return StoredName(f"pytikv-{purpose}-{ts}" + (f"-{owner}" if owner else ""))
 
 
 def new_owner(ts: int | None) -> str:

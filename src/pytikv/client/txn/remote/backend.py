@@ -114,6 +114,7 @@ class RemoteTxn(RemoteView):
         self.advance_gc_safe_point = gc.advance_gc_safe_point
         self.set_gc_barrier = gc.set_barrier
         self.delete_gc_barrier = gc.delete_barrier
+        self.has_tidb = gc.has_tidb
         self.scatter_region = gc.scatter_region
         self.is_scattered = gc.is_scattered
         self._last_extra = (DEFAULT_CONTEXT, NO_EXTRA)
