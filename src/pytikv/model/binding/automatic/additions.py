@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Collection, Iterator, Mapping, Sequence
+import functools
+from collections.abc import Collection, Mapping
 
 from pytikv.model.binding.automatic.legacy import has_computed_default
+from pytikv.model.binding.codec import records_within
 from pytikv.model.errors import SchemaError
 from pytikv.model.schema.definition import rules
 from pytikv.model.schema.definition.evolution import check_schema
 from pytikv.model.schema.definition.field_types import TOP
 from pytikv.model.schema.definition.fields import Field, Record, by_name
-from pytikv.model.schema.definition.fit import RecordFit, fit, in_names_of
+from pytikv.model.schema.definition.fit import FieldFit, RecordFit, fit, in_names_of
 from pytikv.model.schema.definition.schema import StoredSchema
-from pytikv.model.schema.definition.types import Type, is_record, map_records
+from pytikv.model.schema.definition.types import Type, is_record, map_records, record_name
 
 
 def extended(
@@ -23,15 +25,10 @@ def extended(
 
     `earlier_names` has the names of removed fields for each record. Old rows may still have values under them.
     """
-    added = _added_fields(stored, declared)
-    renamed = [name for field in stored.fields.values() for name in field.older_stored_names]
-    for record, fields in added.items():
-        for field in fields:
-            if record == TOP and field.stored_name in renamed:
-                raise stored.error(f"the new field {field.name!r} has a name under which rows store a renamed field")
-            if reason := _needs_migration(field, earlier_names.get(record, ())):
-                raise stored.error(f"the new field {field.name!r} {reason}")
-    schema = stored.with_record(_with_fields(stored.record, added))
+    schema = stored
+    if (view := _view_of_class(stored, declared)) is not None:
+        _check_new_fields(stored, view, earlier_names)
+        schema = stored.with_record(_with_new_fields(stored, view, {}))
 
     for name, index in in_names_of(declared, schema).indexes.items():
         if rules.same_index(index, schema.indexes):
@@ -44,42 +41,58 @@ def extended(
     return schema
 
 
+def with_key_defaults(stored: StoredSchema, declared: StoredSchema) -> StoredSchema:
+    """Return `stored` with the defaults of the key that a struct with `omit_defaults` has left out of its rows.
+
+    The schemas of pytikv 0.7.0 lack them, so only the struct itself could read those rows.
+    """
+    fields = dict(stored.fields)
+    for name in stored.key_fields:
+        own = declared.fields.get(name)
+        if own and own.type == fields[name].type and not fields[name].missing:
+            fields[name] = dataclasses.replace(fields[name], missing=own.missing)
+    return stored.replace(fields=fields)
+
+
 def changed_fields(stored: StoredSchema, schema: StoredSchema) -> list[str]:
     """Return the stored names of the top-level fields that are new in `schema`, or have gained a nested field."""
     return [field.stored_name for name, field in schema.fields.items() if field != stored.fields.get(name)]
 
 
-def _added_fields(stored: StoredSchema, declared: StoredSchema) -> dict[str, list[Field]]:
-    """Return the fields that only the class has, by the stored name of their record."""
+def _view_of_class(stored: StoredSchema, declared: StoredSchema) -> RecordFit | None:
+    """Return the fit of `stored` as a view of the class, or None if the class adds no field.
+
+    The sides are swapped: `declared` of the result is the stored record, and `omitted` lists the class's new fields.
+    """
     try:
         fit(without_rules(declared), stored)
     except SchemaError as error:
         misfit = error
     else:
-        return {}
+        return None
     try:
         # A renamed field looks like one that is omitted and one that is added, and would read its default. So only a
         # class with all stored fields may add any: the stored schema must be a subset of that class.
-        view = fit(without_rules(stored), declared)
+        view = fit(without_rules(stored), declared).record
     except SchemaError:
         raise misfit from None
-    added = {record.declared.name: record.omitted for record in _records(view.record, []) if record.omitted}
     # Only the declared fields know their kind of default.
-    return added | {TOP: [declared.fields[field.name] for field in view.record.omitted]}
+    return RecordFit(stored.record, declared.record, view.fields)
+
+
+def _check_new_fields(stored: StoredSchema, view: RecordFit, earlier_names: Mapping[str, Collection[str]]) -> None:
+    renamed = [name for field in stored.fields.values() for name in field.older_stored_names]
+    for record in records_within([view]):
+        for field in record.omitted:
+            if record is view and field.stored_name in renamed:
+                raise stored.error(f"the new field {field.name!r} has a name under which rows store a renamed field")
+            if reason := _needs_migration(field, earlier_names.get(record.declared.name or TOP, ())):
+                raise stored.error(f"the new field {field.name!r} {reason}")
 
 
 def without_rules(schema: StoredSchema) -> StoredSchema:
     """Return `schema` without its indexes and constraints, for a comparison of only the fields and the key."""
     return schema.replace(indexes={}, checks={}, refs=(), revision=None, updated=None, expires=None, ids=None)
-
-
-def _records(record: RecordFit, seen: list[RecordFit]) -> Iterator[RecordFit]:
-    if record not in seen:
-        seen.append(record)
-        yield record
-        for field in record.fields:
-            for nested in field.records:
-                yield from _records(nested, seen)
 
 
 def _needs_migration(field: Field, earlier_names: Collection[str]) -> str:
@@ -92,9 +105,27 @@ def _needs_migration(field: Field, earlier_names: Collection[str]) -> str:
     return ""
 
 
-def _with_fields(record: Record, added: Mapping[str, Sequence[Field]]) -> Record:
-    def with_nested(arm: Type) -> Type:
-        return _with_fields(Record.of(arm), added).type if is_record(arm) else arm
+def _with_new_fields(stored: StoredSchema, view: RecordFit, outer: Mapping[str, RecordFit]) -> Record:
+    """Return the stored record of `view` with the fields that the class adds at its path, at any depth.
 
-    fields = [dataclasses.replace(one, type=map_records(one.type, with_nested)) for one in record.fields.values()]
-    return dataclasses.replace(record, fields=by_name([*fields, *added.get(record.name or TOP, ())]))
+    Two fields with the same stored record may get different fields. `outer` has the enclosing records by their names.
+    """
+    outer = {**outer, view.declared.name: view}
+
+    def extended_arm(field: FieldFit, arm: Type) -> Type:
+        name = record_name(arm)
+        fits = [one for one in field.records if one.declared.name == name]
+        if is_record(arm):
+            types = [_with_new_fields(stored, one, outer).type for one in fits] or [arm]
+            if all(one == types[0] for one in types):
+                return types[0]
+        elif all(one.omitted == outer[name].omitted for one in fits):
+            return arm
+        # A record in a tuple, or one that contains itself, has one definition for all its uses.
+        raise stored.error(f"the records {name!r} of the field {field.declared.name!r} get different new fields")
+
+    fields = []
+    for field in view.fields:
+        type_ = map_records(field.declared.type, functools.partial(extended_arm, field))
+        fields.append(dataclasses.replace(field.declared, type=type_))
+    return dataclasses.replace(view.declared, fields=by_name([*fields, *view.omitted]))

@@ -10,12 +10,14 @@ The checks yield error messages, which say what differs and then what to do.
 from __future__ import annotations
 
 import dataclasses
+import enum
 import json
 from collections.abc import Iterator
 from functools import cached_property
-from typing import Final
+from typing import Any, Final
 
 from pytikv.model.binding.automatic import legacy_types
+from pytikv.model.records.hints import reachable
 from pytikv.model.schema.catalog.row import BUILDING, READY, CatalogRow, marked_version
 from pytikv.model.schema.catalog.write_plans import Declaration
 from pytikv.model.schema.definition.description import Description, FieldDescription
@@ -105,6 +107,7 @@ def read_mismatches(declaration: Declaration, own: StoredSchema | None, past: Le
     # The functions of an upgrade may change any field.
     if declaration.upgrades_to <= past.description.version:
         yield from (f"{text}: {_ADOPT_AS_STORED}" for text in type_conflicts(own, past, past.description))
+        yield from _renamed_members(declaration, own, past)
         yield from _of_names(own, past, past.description)
         yield from _changed_defaults(own, past)
 
@@ -120,6 +123,22 @@ def type_conflicts(schema: StoredSchema, past: LegacyMetadata, described: Descri
         yield from message_differences(schema, past.recorded_classes)
     elif described.has_meanings:
         yield from legacy_types.conflicts(schema, past.recorded_classes)
+
+
+def _renamed_members(declaration: Declaration, own: StoredSchema, past: LegacyMetadata) -> Iterator[str]:
+    """Yield a message for each field whose enumeration gives a stored number a name that no earlier class gave it."""
+    types_in = legacy_types.described_types
+    if own.codec == "protobuf":
+        from pytikv.model.binding.automatic.legacy_messages import described_message_types as types_in
+
+    enums = [arm for arm in reachable(declaration.records.cls) if isinstance(arm, enum.EnumType)]
+    members: list[tuple[str, Any]] = [pair for cls in enums for pair in cls.__members__.items()]
+    aliases = [(name, member.value) for name, member in members if isinstance(member.value, int)]
+    recorded = [types_in(own, cls) for cls in past.recorded_classes]
+    for path in recorded[0]:
+        reasons = [legacy_types.renamed_member(*types[path], aliases) for types in recorded if path in types]
+        if all(reasons):
+            yield f"the field {path!r} renames a stored number ({reasons[0]}): {_ADOPT_AS_STORED}"
 
 
 def _of_names(own: StoredSchema, past: LegacyMetadata, described: Description) -> Iterator[str]:

@@ -16,6 +16,7 @@ from pytikv.model.schema.definition.messages import message_fields, oneof_confli
 from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.schema.definition.subtypes import includes
 from pytikv.model.schema.definition.text import type_text
+from pytikv.model.schema.definition.types import Type
 
 
 class _Pair(NamedTuple):
@@ -53,6 +54,12 @@ def narrower_message_fields(schema: StoredSchema, classes: Sequence[Description]
                 if not includes(without_records(field.type), without_records(old.type)):
                     path = pair.prefix + field.name
                     yield f"the field {path!r} allows fewer values than {type_text(old.type)}, its stored type"
+
+
+def described_message_types(schema: StoredSchema, described: Description) -> dict[str, tuple[Type, Type]]:
+    """Return the described type and the type in `schema` of each field number that both have, by its path."""
+    pairs = _paired_messages(schema, described)
+    return {pair.prefix + field.name: (old.type, field.type) for pair in pairs for field, old in pair.shared_fields}
 
 
 def _differences(schema: StoredSchema, described: Description) -> dict[str, str]:

@@ -6,7 +6,7 @@ each record becomes `ANY_RECORD`, and the fields of paired records are compared 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from pytikv.model.schema.definition import field_types
@@ -21,6 +21,7 @@ from pytikv.model.schema.definition.types import (
     ANY,
     Type,
     arms_of,
+    arms_within,
     choice,
     inner_types,
     is_record,
@@ -64,6 +65,29 @@ def conflicts(schema: StoredSchema, classes: Sequence[Description]) -> Iterator[
         reason = conflict(types.stored, types.own)
         if reason and all(conflict(one[path].stored, types.own) for one in later if path in one):
             yield f"the field {path!r} has the type {types.stored_text} in existing rows, and {reason}"
+
+
+def described_types(schema: StoredSchema, described: Description) -> dict[str, tuple[Type, Type]]:
+    """Return the described type and the type in `schema` of each field that both have, by its path."""
+    return {path: (types.stored, types.own) for path, types in _field_types(schema, described).items()}
+
+
+def renamed_member(stored: Type, own: Type, aliases: Collection[tuple[str, object]]) -> str:
+    """Describe a number of an enumeration that has none of its `stored` names in the type `own`, or return "".
+
+    `aliases` has further (name, value) pairs of the class, which a schema leaves out.
+    """
+    before, after = _members(stored), _members(own)
+    for name, value in after:
+        old = [pair for pair in before if pair[1] == value]
+        if old and {*after, *aliases}.isdisjoint(old):
+            return f"{value} is {old[0][0]} in existing rows, and not {name}"
+    return ""
+
+
+def _members(type_: Type) -> list[tuple[str, object]]:
+    # The members of a named tuple are its positions.
+    return [pair for arm in arms_within(type_) if "prefixItems" not in arm for pair in arm.get(MEMBERS, {}).items()]
 
 
 def narrower_fields(schema: StoredSchema, classes: Sequence[Description]) -> Iterator[str]:
