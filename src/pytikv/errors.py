@@ -436,6 +436,6 @@ class WatchBroken(TikvError):
 
 
 class StorageError(TikvError):
-    """The embedded store is damaged, full, read-only or open in another process."""
+    """Stored data is damaged, or the embedded store is full, read-only or open in another process."""
 
     _quotes_values = False

@@ -32,7 +32,7 @@ def pack(parts: tuple[Any, ...]) -> bytes:
     `1` and `1.0` give two keys. Raises WrongType for other types, and InvalidArgument for values without an order, such
     as NaN.
 
-    >>> pack(("user", 9)) < pack(("user", 10))
+    >>> pack(("app", "avatar", 9)) < pack(("app", "avatar", 10))
     True
     """
     if not isinstance(parts, tuple):
@@ -45,8 +45,8 @@ def unpack(key: bytes) -> tuple[Any, ...]:
 
     A descending part is returned as `Desc`, an Enum as its value, and a datetime in UTC.
 
-    >>> unpack(pack(("user", Desc(9))))
-    ('user', Desc(9))
+    >>> unpack(pack(("app", "score", Desc(9))))
+    ('app', 'score', Desc(9))
     """
     _check_key(key)
     return decode(key)

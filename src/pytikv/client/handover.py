@@ -151,9 +151,9 @@ def scan_pages(
 
 
 def put_all(txn: Transaction, pairs: Mapping[bytes, bytes]) -> None:
-    """Like `batch_put`, for keys and values that are known to be bytes, so the check of each pair is skipped."""
+    """Like `batch_put`, for pairs that are restored or copied. They are written as they are, without any check."""
     if not txn._core._write_at_once(pairs):
-        txn.batch_put(pairs)
+        txn._rt.run(txn._core._write_all(pairs))
 
 
 def last_restore(snapshot: Snapshot, ranges: Sequence[tuple[bytes, bytes]]) -> int:

@@ -7,9 +7,11 @@ cost too much, and they raise AttributeError for other classes.
 
 from __future__ import annotations
 
+import dataclasses
+from annotationlib import Format, get_annotations
 from collections.abc import Callable
 from operator import attrgetter
-from typing import Any, Final
+from typing import Any, ClassVar, Final, get_origin
 
 # --- pydantic ---------------------------------------------------------------------------------------------------------
 
@@ -93,14 +95,42 @@ def has_pydantic_init(cls: Any) -> bool:
 def resolved_hints(arm: Any) -> dict[str, Any]:
     """Return the annotations of a class as msgspec decodes them. Raises NameError and TypeError.
 
-    Unlike `typing.get_type_hints`, this fills in the arguments of the class and of its generic bases.
+    Unlike `typing.get_type_hints`, this fills in the arguments of the class and of its generic bases. Only the fields
+    of a dataclass or a struct need types that exist at run time.
     """
     # The decoder and `msgspec.inspect` both call this function. The latter returns no hints, only its own summary.
     from msgspec import _utils
 
     library: Any = _utils
-    hints: dict[str, Any] = library.get_class_annotations(arm)
+    hints: dict[str, Any]
+    try:
+        hints = library.get_class_annotations(arm)
+    except AttributeError, ImportError, NameError, TypeError:
+        _erase_unstored_types(get_origin(arm) or arm)
+        hints = library.get_class_annotations(arm)
     return hints
+
+
+def _erase_unstored_types(cls: Any) -> None:
+    """Replace the annotations of a dataclass or struct that are not fields by a bare `ClassVar`.
+
+    msgspec's decoder evaluates all annotations of a class and its bases, and has no option to skip one.
+    """
+    if dataclasses.is_dataclass(cls):
+        fields = [field.name for field in dataclasses.fields(cls)]
+    elif hasattr(cls, "__struct_fields__"):
+        fields = list(cls.__struct_fields__)
+    else:
+        return
+    unstored: set[str] = set()
+    # A base class loses nothing: it keeps its unknown names as forward references, which those of `cls` override.
+    for base in reversed(cls.__mro__):
+        annotations = get_annotations(base, format=Format.FORWARDREF)
+        if others := annotations.keys() - fields:
+            base.__annotations__ = annotations
+            unstored |= others
+    if unstored:
+        cls.__annotations__ = get_annotations(cls, format=Format.FORWARDREF) | dict.fromkeys(unstored, ClassVar)
 
 
 # --- SQLAlchemy -------------------------------------------------------------------------------------------------------

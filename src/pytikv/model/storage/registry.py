@@ -15,7 +15,7 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.table_schema import DeclaredTable
 from pytikv.model.storage.text_layout import overlap
-from pytikv.observe.key_owners import OWNER_FINDERS, RANGE_FINDERS
+from pytikv.observe.key_owners import METADATA_KEYS, OWNER_FINDERS, RANGE_FINDERS
 
 
 class Registration:
@@ -43,8 +43,13 @@ def register(schema: DeclaredTable) -> Registration:
             )
     if schema.is_text:
         _check_names(schema)
-    found = _registered.setdefault(place, Registration(schema))
+    new = Registration(schema)
+    found = _registered.setdefault(place, new)
     found.schema = schema
+    if found is new:
+        for key in (schema.place.catalog_key, schema.place.schema_key, schema.place.description_key):
+            METADATA_KEYS[key] = schema.name
+            weakref.finalize(new, METADATA_KEYS.pop, key, None)
     return found
 
 

@@ -40,6 +40,7 @@ from pytikv.client.txn.for_tables.access import (
 )
 from pytikv.errors import DeadlineExceeded, TikvError, TransactionAborted
 from pytikv.model.schema.catalog.row import CatalogRow
+from pytikv.observe.key_owners import DELETE_LISTENERS
 from pytikv.rt.locks import mutex
 from pytikv.types import Timestamp
 
@@ -153,7 +154,7 @@ class Leases:
         found = connection.by_key.get(key)
         if found is None:
             found = connection.tables.setdefault(backend.codec.encode_key(key), Leases(key))
-            connection.by_key[key] = found
+            connection.by_key[key] = _all[id(found)] = found
         return found
 
     def cached(self, moment: int) -> View | None:
@@ -266,6 +267,21 @@ class Leases:
                 "no row was written, try again"
             )
         await backend.rt.sleep(min(seconds, left_s))
+
+
+_all: Final[weakref.WeakValueDictionary[int, Leases]] = weakref.WeakValueDictionary()
+"""The caches of all connections of this process."""
+
+
+def _revoke_within(start: bytes, end: bytes | None) -> None:
+    """Revoke the views of the catalog rows in a deleted range. With such a view, a write would store no new row."""
+    # `valuerefs` copies, so another thread may add a cache meanwhile.
+    for leases in filter(None, [reference() for reference in _all.valuerefs()]):
+        if start <= leases._key and (not end or leases._key < end):
+            leases.revoke()
+
+
+DELETE_LISTENERS.append(_revoke_within)
 
 
 class _FoundNothing(Exception):

@@ -23,6 +23,7 @@ import json
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 
+from pytikv.errors import StorageError
 from pytikv.model.schema.catalog.index_forms import IndexForm
 from pytikv.model.schema.catalog.links import Link, decode_location, encode_location
 from pytikv.model.schema.definition.stored_description import without_empty
@@ -49,6 +50,10 @@ _SEAL: Final = "sealed"
 Earlier versions of pytikv do not update the facts. They drop this member when they record a writer, so its absence
 shows that the facts may be incomplete.
 """
+_DAMAGED: Final = (
+    "the catalog row of a table is damaged. A program has probably overwritten it with a key of its own that begins "
+    "with the table's name, such as pack((NAME, 2)). Give such keys another prefix, and restore the table from a backup"
+)
 
 
 def version_mark(version: int) -> str:
@@ -121,8 +126,17 @@ class CatalogRow:
 
     @staticmethod
     def decode(value: bytes | None) -> CatalogRow:
-        """Decode a stored value. None gives an empty row."""
-        held = json.loads(value) if value else {}
+        """Decode a stored value. None gives an empty row. Raises StorageError if the value is no catalog row."""
+        try:
+            held = json.loads(value) if value else {}
+            if not value or "indexes" in held or held == {"dropped": True}:
+                return CatalogRow._of(held)
+        except (ValueError, TypeError, LookupError, AttributeError) as error:
+            raise StorageError(_DAMAGED) from error
+        raise StorageError(_DAMAGED)
+
+    @staticmethod
+    def _of(held: Any) -> CatalogRow:
         lockout = unlock(held)
         marks = {version_mark(int(version)): state for version, state in held.pop("versions", {}).items()}
         indexes = held.pop("indexes", {}) | marks
@@ -274,7 +288,7 @@ def is_catalog(value: bytes | None) -> bool:
     """Return True if `value` can be decoded as a catalog row."""
     try:
         return value is not None and value.startswith(b'{"indexes"') and bool(CatalogRow.decode(value))
-    except ValueError, TypeError, LookupError, AttributeError:
+    except StorageError:
         return False
 
 
