@@ -42,7 +42,7 @@ from tests.application.workload.tables import (
     stores_schemas,
     with_migrations,
 )
-from tests.application.workload.writes import delete, first_rows
+from tests.application.workload.writes import delete, first_rows, put
 
 
 @contextlib.contextmanager
@@ -162,9 +162,12 @@ class Application:
         old_client = dataclasses.replace(client, program=client.old_program)
         for call in first_rows(client.draw):
             await old_client.single(call)
-        # An empty write stores no schema, and that of a program with fewer checks would refuse the others.
+        # A write that changes no row stores no schema, and that of a program with fewer checks would refuse the others.
         for table in client.draw.schema.tables.values() if self.releases.first_migrated else ():
             await client.short_write(table)
+            await self.repository.program(self.releases.whole_view(0)).run(
+                f"store_schema({table.name}, txn)", client.db
+            )
         if is_adopted:
             await self._first_migration().apply(client.db, stopped=True)
         self._first_pairs = await self._pairs(client)
@@ -180,7 +183,7 @@ class Application:
 
         async def write_soon(table: Table) -> None:
             await client.rt.sleep(draw.uniform(0, 0.02))
-            await client.single(delete(client.draw, table))
+            await client.single(put(client.draw, table))
 
         for table in whole.schema.tables.values():
             store = command.run(f"store_schema({table.name}, txn)", client.db)

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Any, TypeVar
 
 from pytikv import AsyncTransactionClient
-from pytikv.model import Progress, SchemaError, StepStatus, UniqueViolation
+from pytikv.model import Progress, RowError, SchemaError, StepStatus, UniqueViolation
 from pytikv.model.schema.catalog import leases
 from tests.application.client import Client, Runtime
 from tests.application.fleet import REFUSALS, Command, Fleet
@@ -32,7 +32,7 @@ from tests.application.workload.operations import (
     write_that_breaks,
 )
 from tests.application.workload.reads import all_of
-from tests.application.workload.refused import draw_refused_view
+from tests.application.workload.refused import draw_contradicting_view, draw_refused_view
 from tests.application.workload.releases import COMPLETE, MESSAGE, Release, View
 from tests.application.workload.tables import stores_schemas
 from tests.application.workload.writes import delete, put, put_with
@@ -187,6 +187,9 @@ class Operator:
         self._note("releases without migrations", target)
         refused = draw_refused_view(self._draw, self._releases.whole_view(previous))
         await self._expect_refusal(refused, _MIGRATE_OR_UNDO, list(refused.schema.tables))
+        contradicting, tables = draw_contradicting_view(self._draw, self._releases.whole_view(previous))
+        if tables:
+            await self._expect_refusal(contradicting, "is stored with.*--from-store", tables, can_read=True)
         await self._add(target)
         if self._draw.chance(0.3):
             await self._roll_out(target, self._draw.randint(1, len(REPLICAS)))
@@ -226,7 +229,7 @@ class Operator:
         new = self._releases.indexes_only_in(target, self.applied)
         unique = [table for table, index in new if index.is_unique]
         if unique and not is_repeated:
-            await self._expect_refusal(view, "build_index", unique)
+            await self._expect_refusal(view, "build_index", unique, can_read=True)
             await self._break_coming_rule(self._releases.rules([target]))
         if not new and not is_repeated and self._draw.chance(0.5):
             await self._replace(f"{COMPLETE}-1", target)
@@ -330,16 +333,21 @@ class Operator:
         options = {"jobs": self._draw_jobs()} if name == "build_index" else {}
         return self._witnessed(title, lambda db, **more: method(db, index.name, **more), **options)
 
-    async def _expect_refusal(self, view: View, advice: str, tables: Sequence[str]) -> None:
+    async def _expect_refusal(self, view: View, advice: str, tables: Sequence[str], *, can_read: bool = False) -> None:
         """The later checks show that a refused class has changed neither a row nor the schema."""
         self._note("refused classes", view.release)
         self._app.log.append(str(view))
         program, name = self._app.repository.program(view), self._draw.choice(tables)
-        source = delete(self._client(view).draw, view.schema.tables[name]).source
+        draw, table = self._client(view).draw, view.schema.tables[name]
+        # A class that can read the table is not refused for a delete that finds no row.
+        source = (put_with(draw, table, draw.likely_key(table), {}) if can_read else delete(draw, table)).source
         if self._runs_store_schema():
             source = f"store_schema({name}, txn)"
         try:
             await self._retried(functools.partial(program.run, source, self.db))
+        except RowError:
+            if not can_read:
+                raise
         except SchemaError as error:
             if not re.search(advice, str(error)):
                 raise

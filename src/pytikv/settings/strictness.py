@@ -55,6 +55,10 @@ class Hazard(enum.Enum):
         "A class declares a constraint that its table does not enforce.",
         "A SQLModel class has a foreign key to a table in another database.",
     )
+    CONTRADICTED_SCHEMA = (
+        "A class with all fields of an automatic schema lacks its `expires` or `on_delete`, or adds `compress`.",
+        "A script shares the application's class, but declares its table without the rules.",
+    )
     WRONG_ENTRY = (
         "An index entry does not match its row, so queries may miss rows.",
         "A service must keep answering until `check(repair=True)` has run.",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Iterator
 
 from tests.application.truth.schema import CHECKS, Schema, Table
 from tests.application.workload.draw import NESTED, Draw
@@ -20,6 +21,24 @@ def draw_refused_view(draw: Draw, whole: View) -> View:
         changes += [_replaced_field, _other_type]
     change = draw.choice(changes)
     return dataclasses.replace(change(draw, whole), program=f"class with {change.__name__}")
+
+
+def draw_contradicting_view(draw: Draw, whole: View) -> tuple[View, list[str]]:
+    """Return a view with all stored fields that contradicts the schema, and the tables that it may only read."""
+    tables = whole.schema.tables.values()
+    changed = [draw.choice(list(_contradictions(table)) or [table]) for table in tables]
+    view = dataclasses.replace(_with_tables(whole, changed), program="contradicting class")
+    return view, [new.name for old, new in zip(tables, changed, strict=True) if new is not old]
+
+
+def _contradictions(table: Table) -> Iterator[Table]:
+    if table.options.get("expires"):
+        yield table.without("expires")
+    if not table.options.get("compress") and "keys" not in table.options:
+        yield dataclasses.replace(table, options=table.options | {"compress": True})
+    for gone in table.references:
+        if gone.on_delete != "restrict":
+            yield dataclasses.replace(table, references=tuple(one for one in table.references if one != gone))
 
 
 def _renamed_field(draw: Draw, view: View) -> View:

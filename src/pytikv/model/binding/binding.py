@@ -13,6 +13,7 @@ from typing import Any, Final
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader, backend_of
 from pytikv.errors import TransactionAborted
+from pytikv.model.binding.codec import records_within
 from pytikv.model.binding.constraints import Constraints
 from pytikv.model.binding.encoders import indexed_fields
 from pytikv.model.binding.recoding import recoder_of
@@ -29,7 +30,7 @@ from pytikv.model.rows.changes import Write
 from pytikv.model.rows.expiry import time_of
 from pytikv.model.rows.hooks import Pending, WriteHook
 from pytikv.model.schema.catalog.leases import Leases
-from pytikv.model.schema.catalog.links import Link
+from pytikv.model.schema.catalog.links import RESTRICT, Link
 from pytikv.model.schema.definition.declared import declared_schema, schema_of
 from pytikv.model.schema.definition.fields import records_in
 from pytikv.model.schema.definition.fit import Fit, fit, in_names_of, waiting_rules
@@ -63,6 +64,7 @@ def bound(
         declared.records, own, schema, view, declared.bindings, options["ids"], has_unbuilt_index=has_unbuilt_index
     )
     rows.catalog.ignored = declared.catalog.ignored
+    rows.catalog.contradiction = _contradiction(own, schema, view)
     rows.catalog.declaration.children = declared.catalog.declaration.children
     rows.origin = lambda: (_bound_again, (declared, schema))
     rows.writer.recoder = recoder_of(declared, rows, view)
@@ -87,6 +89,25 @@ def _compared(
     own = declared_schema(dataclasses.replace(table, indexes=others), records, options)
     view = fit(own, schema)
     return own.replace(indexes=table.indexes), view._replace(indexes={**view.indexes, **coded})
+
+
+def _contradiction(declared: StoredSchema, stored: StoredSchema, view: Fit) -> str:
+    """Describe a stored rule that deletes data and that the class lacks, or a declared option that has no effect.
+
+    Return "" if there is none, or if the class omits a field. Such a class is a view, and may omit rules too.
+    """
+    if any(record.omitted for record in records_within([view.record])):
+        return ""
+    own = in_names_of(declared.replace(indexes={}), stored)
+    if stored.expires and not own.expires:
+        return f"is stored with expires={stored.expires!r}, but is declared without it"
+    for ref in stored.refs:
+        if ref.on_delete != RESTRICT and ref not in own.refs:
+            rule = f"a reference of {', '.join(ref.fields)} to {ref.parent!r} with on_delete={ref.on_delete!r}"
+            return f"is stored with {rule}, but is declared without it"
+    if own.compress and not stored.compress:
+        return "is stored without compression, but is declared with compress=True"
+    return ""
 
 
 def _bound_again[R](declared: Rows[R], schema: StoredSchema) -> Rows[R]:

@@ -35,7 +35,7 @@ from pytikv.model.errors import ReferenceViolation, shown
 from pytikv.model.references.declaration import nullable_fields
 from pytikv.model.references.guards import all_guards, mark_key, refuse_unguarded
 from pytikv.model.references.parents import violation
-from pytikv.model.references.relations import Relations, declared_at
+from pytikv.model.references.relations import Relations, declared_at, program_tables
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import time_of
 from pytikv.model.rows.hooks import Pending
@@ -175,10 +175,20 @@ class Cascade:
             # This is the first write of the child table.
             await rows.bindings.for_writing(self._txn)
             rows = await search.table.rows_from_schema(self._txn, search.referrer.link.child)
+        if hits:
+            await self._report_contradiction(search)
         for at in range(0, len(hits), _PAGE):
             await self._change(search, rows, hits[at : at + _PAGE])
         if hits and search.referrer.has_stored_schema:
             await self._require_same_rule(search.referrer.link, rows)
+
+    async def _report_contradiction(self, search: _Search) -> None:
+        """Raise SchemaError if this process declares the child table, and contradicts its automatic schema."""
+        backend, link = backend_of(self._txn), search.referrer.link
+        if not Leases.of(backend, link.child.catalog_key).latest.row.is_automatic:
+            return
+        if (rows := self._rules.declared_rows(link)) is not None:
+            (await rows.on(self._txn)).catalog.report_contradiction(backend)
 
     async def _require_same_rule(self, link: Link, rows: Rows[Any]) -> None:
         """Raise TransactionAborted if a migration has changed or dropped the `on_delete` that was just applied.
@@ -480,6 +490,12 @@ class DeclaredRules:
             # This raises SchemaError if the class declares a rule that the schema does not have yet.
             await child.rows.bindings.on(txn)
         return link
+
+    def declared_rows(self, link: Link) -> Rows[Any] | None:
+        """Return the `Rows` of the child of `link` as this process declares it, with or without that reference."""
+        if child := self._children.get(link.target.place, {}).get(link.child):
+            return child.rows
+        return next((table.rows for table in reversed(program_tables()) if table.schema.place == link.child), None)
 
 
 def _rule_for(link: Link, child: Declaration) -> str | None:

@@ -22,6 +22,7 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.schema.catalog.closed_tables import refuse_closed
 from pytikv.model.schema.catalog.leases import Leases, View, renewing, share
 from pytikv.model.schema.catalog.row import CatalogRow
+from pytikv.model.schema.catalog.table_catalog import Catalog
 from pytikv.model.storage.location import TableLocation
 
 if TYPE_CHECKING:
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
 
 class _Rows(Protocol):
     awaits_schema: bool
+    catalog: Catalog
 
 
 _MAX_SCHEMAS: Final = 16
@@ -50,7 +52,7 @@ class AutomaticSchemas[T](Protocol):
     async def store(self, backend: TxnBackend, builds: str | None) -> None:
         """Store the schema of the class, or what it adds. `builds` names an index that the caller will build."""
 
-    async def check_first_write(self, reader: Reader, row: CatalogRow) -> None:
+    async def check_first_write(self, reader: Reader) -> None:
         """Raise the SchemaError that the first write to a table without a schema would get."""
 
     def check_validators(self) -> None:
@@ -122,6 +124,7 @@ class Bindings[T: _Rows]:
         `builds` names the index that the caller is about to build. Raises SchemaError.
         """
         rows = self.known(txn) or await self.on(txn)
+        rows.catalog.report_contradiction(backend_of(txn))
         attempts = 0
         while rows.awaits_schema:
             attempts += 1
@@ -134,10 +137,15 @@ class Bindings[T: _Rows]:
             rows = await self.on(txn)
         return rows
 
-    async def check_first_write(self, txn: Reader, row: CatalogRow) -> None:
-        """Raise the SchemaError that the first write to a table without a schema would get. Writes nothing."""
-        automatic = await self._automatic(backend_of(txn))
-        await automatic.check_first_write(txn, row)
+    async def check_writable(self, txn: Reader) -> None:
+        """Raise SchemaError if the class contradicts the automatic schema, or cannot store the first one.
+
+        Writes nothing.
+        """
+        rows, backend = await self.on(txn), backend_of(txn)
+        rows.catalog.report_contradiction(backend)
+        if rows.awaits_schema:
+            await (await self._automatic(backend)).check_first_write(txn)
 
     async def _store(self, backend: TxnBackend, builds: str | None) -> None:
         automatic = await self._automatic(backend)

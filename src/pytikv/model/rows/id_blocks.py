@@ -46,12 +46,12 @@ class IdBlocks:
     def __init__(self, name: str, key: bytes, first: int, size: int) -> None:
         self.name = name
         self._key = key
-        self._first = first
+        self.first = first
         self._size = size
         self._lock = mutex()
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return IdBlocks, (self.name, self._key, self._first, self._size)
+        return IdBlocks, (self.name, self._key, self.first, self._size)
 
     def _block_of(self, backend: TxnBackend) -> _Block:
         # In a forked child, the runtime of the parent's connection raises ClientClosed here.
@@ -85,7 +85,7 @@ class IdBlocks:
                 return
         # Each reservation wakes all waiters, so reserving one block at a time would cost many waiters quadratic time.
         blocks = max(1, block.reservations.waiting // self._size)
-        begin, end = await self._reserve(backend, self._first, max(blocks * self._size, count - len(ids)))
+        begin, end = await self._reserve(backend, self.first, max(blocks * self._size, count - len(ids)))
         # A later write commits above this new timestamp. So no snapshot can contain a row without the reservation of
         # its id.
         await now_ts(backend)
@@ -95,7 +95,7 @@ class IdBlocks:
 
     async def skip(self, backend: TxnBackend, past: int) -> None:
         """Skip all ids up to `past`, in this connection's block and in all blocks that are reserved from now on."""
-        await self._reserve(backend, max(self._first, past + 1), 0)
+        await self._reserve(backend, max(self.first, past + 1), 0)
         block = self._block_of(backend)
         with self._lock:
             block.floor = max(block.floor, past + 1)

@@ -29,6 +29,7 @@ from pytikv.model.rows.changes import (
     INSERT,
     PUT,
     UPDATE,
+    UPKEEP,
     Write,
     apply_updates,
     decide,
@@ -37,10 +38,12 @@ from pytikv.model.rows.changes import (
 )
 from pytikv.model.rows.hooks import Pending, Phases, WriteHook, read_ahead_to_write, read_to_write
 from pytikv.model.rows.new_rows import NewRow
+from pytikv.model.rows.row_checks import RowChecks
 from pytikv.model.schema.catalog.referrers import due_children
 from pytikv.model.schema.catalog.row import CatalogRow
 from pytikv.model.schema.catalog.table_catalog import Catalog
 from pytikv.model.schema.catalog.write_plans import WritePlan
+from pytikv.model.storage.layout import given_key
 
 
 class WritePipeline:
@@ -83,7 +86,9 @@ class WritePipeline:
         if rows is None:
             await self.renew(write, pending)
         if rows is None or rows.awaits_schema:
-            rows = await self._bindings.for_writing(txn)
+            rows = await self.rows_for(txn, write)
+            if rows.awaits_schema:
+                return []
         if rows.writer.encoder is not write.encoder:
             rows.writer.take_over(write)
         pipeline: WritePipeline = rows.writer.pipeline
@@ -133,6 +138,39 @@ class WritePipeline:
         if within is None:
             await pending.apply()
         return new_rows
+
+    async def rows_for(self, txn: AsyncTransaction, write: Write[Any]) -> Any:
+        """Return the `Rows` that perform `write`, after storing the class's schema or its additions if necessary.
+
+        A stored schema is enforced for all classes, so `write` is first tried without one. If a record is invalid, this
+        raises RowError. If no row would change, it empties `write.rows`, and the result still `awaits_schema`.
+        """
+        rows = await self._bindings.on(txn)
+        if not rows.awaits_schema:
+            return rows
+        if write.kind in (PUT, INSERT):
+            trial = _trial_of_put(txn, write, rows.writer)
+        else:
+            trial = copy.copy(write)
+            rows.writer.take_over(trial)
+            await rows.catalog.require_table(txn)
+            # This leaves only the rows that would change.
+            pipeline: WritePipeline = rows.writer.pipeline
+            await pipeline._read(trial, pipeline.phases, Pending(txn))
+        if not trial.rows:
+            write.rows = []
+            return rows
+
+        table, ids = self._catalog.declaration, rows.writer.ids
+        # The trial does not know which id a record will get.
+        known = {name: one for name, one in table.schema.checks.items() if ids is None or ids.field not in one.fields}
+        checks = RowChecks(table.schema.name, known, table.records.get)
+        for row, new in trial.written():
+            # The actual write computes the row again.
+            row.new = None
+            if write.source != UPKEEP:
+                checks.enforce(new.record, given_key(new.key))
+        return await self._bindings.for_writing(txn)
 
     async def renew[R](self, write: Write[R], pending: Pending) -> None:
         """If the lease is due, renew it while prefetching what `write` would first read under the previous view."""
@@ -219,6 +257,18 @@ class WritePipeline:
         return decide(write, phases.decide)
 
 
+def _trial_of_put(txn: AsyncTransaction, write: Write[Any], writer: Any) -> Write[Any]:
+    """Return a new write with the encoded records of the put or insert `write`. It takes no id. Raises RowError."""
+    trial: Write[Any] = writer.request(write.kind, write.source)
+    trial.start_ts = txn.start_ts
+    for record in write.records or [_decoded(write, new) for _, new in write.written()]:
+        writer.check_class(record)
+        if write.records and writer.needs_id(record):
+            record = writer.ids.filled(record, writer.ids.blocks.first)
+        trial.rows.append(trial.encoded(record))
+    return trial
+
+
 async def _encode(write: Write[Any], phases: Phases, pending: Pending) -> None:
     """Prepare and encode the records of a put or insert into `write.rows`. Raises RowError."""
     for prepare in phases.prepare:
@@ -275,8 +325,12 @@ def _decode_records[R](write: Write[R], rules: Iterable[WriteHook]) -> None:
         one.sees_records for one in rules
     )
     if is_needed and not encoder.codec.is_deep:  # `check_for_write` has decoded deep records
-        for row, new in write.written():
-            new.record = encoder.codec.decode([new.puts[place] for place in encoder.stored.places(row.encoded_key)])
+        for _, new in write.written():
+            new.record = _decoded(write, new)
+
+
+def _decoded[R](write: Write[R], new: NewRow[R]) -> R:
+    return write.encoder.codec.decode([new.puts[place] for place in write.encoder.stored.places(new.encoded_key)])
 
 
 async def _is_newer(txn: AsyncTransaction, write: Write[Any], error: RowExists | UniqueViolation) -> bool:

@@ -443,7 +443,7 @@ class Writer[R]:
     ) -> tuple[dict[bytes, bytes], list[bytes]]:
         """Return the pairs that insert `rows` without a read, and the keys that the commit must find absent."""
         write = self._of_rows(PUT, LOAD if rows[0].is_loaded else PROGRAM, rows)
-        writer: Writer[R] = (await self._bindings.for_writing(txn)).writer
+        writer: Writer[R] = (await self.pipeline.rows_for(txn, write)).writer
         if writer is not self:
             writer.take_over(write)
         pairs = cast("dict[bytes, bytes]", await writer.pipeline.unread(txn, write))

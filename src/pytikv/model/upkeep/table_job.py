@@ -58,12 +58,14 @@ class TableJob:
     async def _follow_schema(self, *, needs_all_fields: bool = False, writes: bool = True) -> None:
         """Switch to `Rows` with all indexes of the stored schema, whatever the class declares.
 
-        With `writes`, first store the class's schema if the table has none.
+        With `writes`, raise SchemaError if the class may not write. Only a step that changes a row stores a schema.
         """
         if self._declaration.digest:
             return
         snapshot = self._db.snapshot()
-        bound: Any = await (self._rows.bindings.for_writing(snapshot) if writes else self._rows.on(snapshot))
+        if writes:
+            await self._rows.bindings.check_writable(snapshot)
+        bound: Any = await self._rows.on(snapshot)
         if bound is self._rows:
             return
         from pytikv.model.binding.binding import indexed_rows, shared_rows

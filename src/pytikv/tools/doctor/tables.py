@@ -92,7 +92,7 @@ async def _declared_state(db: AsyncTransactionClient, label: str, table: Table[A
             state = state._replace(indexes=_unready(await rows.catalog.report(backend_of(db))))
         if not row.schema:
             state = await _with_expired_rows(db, state, table)
-            await table.rows.bindings.check_first_write(snapshot, row)
+        await table.rows.bindings.check_writable(snapshot)
     except SchemaError as error:
         return state._replace(mismatch=str(error))
     return state

@@ -166,6 +166,15 @@ def test_a_cascade_is_the_first_write_of_the_child(db_0_6):
     assert children.check(db_0_6).problems == []
 
 
+def test_a_refused_truncate_writes_nothing(db_0_6):
+    parents, _children = old.family()
+    before = pairs(db_0_6)
+    with pytest.raises(SchemaError, match="truncated") as refusal:
+        parents.truncate(db_0_6)
+    assert refusal.value.outcome is pytikv.Outcome.NOT_APPLIED
+    assert pairs(db_0_6) == before
+
+
 def test_a_put_keeps_members_that_no_class_is_known_to_have(db):
     db.run(lambda txn: txn.put(b"t_1", b'{"id": 1, "name": "a", "fax": 5}'))
     one = table(name=TEXT, options={"keys": "text"})

@@ -8,7 +8,9 @@ import uuid
 
 import pytest
 
+from pytikv import IncompleteWrite
 from pytikv.model import CheckViolation, Index, Ref, RowError, SchemaError, Sequence, Table, UniqueViolation, columns
+from pytikv.model.bulk import load
 from tests.model.binding.automatic.tables import dicts, pairs, record, table
 from tests.support.messages import message
 from tests.support.table_parts import encoded_row
@@ -59,10 +61,64 @@ def test_a_backfill_keeps_the_checks_after_its_first_step(db):
     assert one.get(db, 9).credit == 0
 
 
-def test_a_sweep_stores_the_schema_of_a_new_table(db):
-    one = table(until=(datetime.datetime | None, None), options={"expires": "until"})
-    assert one.sweep(db).changed == 0
-    assert catalog(db, one)["automatic"]
+def in_batch(db, method, *arguments):
+    with db.batch() as writer:
+        getattr(writer, method)(*arguments)
+
+
+CHANGE_NOTHING = {
+    "delete": lambda db, one: one.delete(db, 7),
+    "delete in a batch": lambda db, one: in_batch(db, "delete", one, 7),
+    "update": lambda db, one: one.update(db, 7, credit=1),
+    "delete by a query": lambda db, one: one.select(id=7).delete(db),
+    "backfill": lambda db, one: one.select().backfill(db, lambda row: {}),
+    "load": lambda db, one: load(db, one, []),
+    "sweep": lambda db, one: one.sweep(db),
+    "repair": lambda db, one: one.check(db, repair=True),
+    "truncate": lambda db, one: one.truncate(db),
+}
+
+
+@pytest.mark.parametrize("call", CHANGE_NOTHING)
+def test_a_script_that_changes_no_row_leaves_the_schema_to_the_application(db, call):
+    until, options = (datetime.datetime | None, None), {"expires": "until"}
+    CHANGE_NOTHING[call](db, table(credit=NUMBER, until=until, options=options))
+    application = table(name=str, credit=NUMBER, until=until, options=options)
+    application.put(db, application.cls(1, "a"))
+
+    stored = catalog(db, application)
+    if call != "truncate":
+        CHANGE_NOTHING[call](db, table(name=str, credit=NUMBER, until=until, city=TEXT, options=options))
+    assert catalog(db, application) == stored
+
+
+@pytest.mark.parametrize("credit", ["many", -1])
+@pytest.mark.parametrize("method", ["put", "insert", "upsert", "batch"])
+def test_an_invalid_first_record_stores_no_schema_and_takes_no_id(db, method, credit):
+    cls = record(id=(int | None, None), credit=NUMBER)
+    checks = {"credit": columns(cls).credit >= 0, "id": columns(cls).id >= 100}
+    one = Table("t", cls, key="id", ids=Sequence("ids", first=100), checks=checks)
+    if method == "batch":
+        with pytest.raises((RowError, IncompleteWrite)):
+            in_batch(db, "put", one, cls(200, credit))
+    else:
+        with pytest.raises(RowError):
+            getattr(one, method)(db, cls(None, credit))
+    assert db.snapshot().get(one.schema.place.schema_key) is None
+    assert one.insert(db, cls()).id == 100
+
+
+@pytest.mark.parametrize(("stored", "declared"), [("tuple", "text"), ("text", "tuple")])
+def test_another_style_of_keys_starts_no_second_table(db, stored, declared):
+    old = table("styled", options={"keys": stored})
+    old.put(db, old.cls(1))
+    del old
+    new, before = table("styled", options={"keys": declared}), pairs(db)
+    with pytest.raises(SchemaError, match=f"it has keys='{stored}', but is declared with keys='{declared}'"):
+        new.put(db, new.cls(2))
+    assert pairs(db) == before
+    moved = table("styled", options={"keys": declared, "prefix": b"new/"})
+    moved.put(db, moved.cls(2))
 
 
 def test_a_child_that_is_declared_late_aborts_no_transaction(db):
@@ -110,6 +166,29 @@ def test_a_message_may_gain_a_field_but_not_another_name_for_a_number(db, keys):
     assert new.get(db, 1) == new.cls(id=1, credit=6, city="Oslo")
     with pytest.raises(SchemaError, match="--from-store"):
         release("int64 age = 2; string city = 3").get(db, 1)
+
+
+def test_fields_of_one_stored_record_each_get_the_new_fields_of_their_own_class(db):
+    address = record("Address", city=str)
+    old = table(shipping=address, billing=address, home=address)
+    old.put(db, old.cls(1, address("a"), address("b"), address("c")))
+    shipping, billing = record("Shipping", city=str, days=(int, 3)), record("Billing", city=str, days=(int, 30))
+    new = table(shipping=shipping, billing=billing, home=address)
+    expected = new.cls(1, shipping("a"), billing("b"), address("c"))
+    assert new.get(db, 1) == expected
+    new.put(db, dataclasses.replace(expected, id=2))
+    assert new.get(db, 1) == expected
+    assert Table.reflect(db, "t").get(db, 1) == dataclasses.asdict(expected)
+
+
+def test_records_that_share_a_definition_cannot_get_different_new_fields(db):
+    address = record("Address", city=str)
+    old = table(route=tuple[address, address])
+    old.put(db, old.cls(1, (address("a"), address("b"))))
+    start, end = record("Start", city=str, days=(int, 3)), record("End", city=str, days=(int, 30))
+    with pytest.raises(SchemaError, match=r"get different new fields\. This change needs a migration"):
+        table(route=tuple[start, end]).get(db, 1)
+    assert table(route=tuple[end, end]).get(db, 1).route == (end("a"), end("b"))
 
 
 def test_a_new_index_waits_for_its_build_and_can_be_dropped(db):

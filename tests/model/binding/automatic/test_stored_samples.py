@@ -116,7 +116,8 @@ def test_the_rules_are_enforced_for_a_class_that_declares_none(db):
 
 @sample("first_write")
 def test_generated_ids_continue_and_a_class_without_the_sequence_gets_none(db):
-    order, script = orders(), Table("order", record(user=int, id=NUMBER), key="id")
+    order, refs = orders(), {"user": Ref("user", "cascade")}
+    script = Table("order", record(user=int, id=NUMBER), key="id", index=["user"], refs=refs)
     assert order.insert(db, order.cls(1)).id > 2
     with pytest.raises(RowError, match="orders"):
         script.put(db, script.cls(1))

@@ -20,10 +20,10 @@ from pytikv.model.records.framing import codec_of
 from pytikv.model.references.relations import Relations
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.schema.catalog import groups, link_refusals
-from pytikv.model.schema.catalog.advice import ADOPT
+from pytikv.model.schema.catalog.advice import ADOPT_AND_CHANGE
 from pytikv.model.schema.catalog.leases import Leases
 from pytikv.model.schema.catalog.linking import LinkTransitions, read_links_to
-from pytikv.model.schema.catalog.row import MISSING, READY, CatalogRow
+from pytikv.model.schema.catalog.row import MISSING, READY, CatalogRow, is_catalog
 from pytikv.model.schema.catalog.stored_description import read_stored
 from pytikv.model.schema.catalog.stored_schema import read_schema, write_schema
 from pytikv.model.schema.catalog.transitions import SchemaChanged, Transitions, claim_index_keys, is_empty
@@ -35,7 +35,6 @@ from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.schema.definition.stored_form import digest_of
 from pytikv.observe.redaction import free_of_values
 
-_TAKE_OVER: Final = f"run {ADOPT}. After that, schema make NAME writes the migration for the change"
 _AS_STORED: Final = "Declare the table as it is stored"
 
 
@@ -88,6 +87,7 @@ class FirstUse:
         # The text keys of these indexes belong to the table of which this one is a copy.
         self._declaration.refuse_foreign(row)
         stored = stored.replace(indexes={name: one for name, one in stored.indexes.items() if name not in row.foreign})
+        stored = additions.with_key_defaults(stored, own)
         with contextlib.suppress(SchemaError):
             fit(own, stored)
             return stored
@@ -126,9 +126,11 @@ class FirstUse:
             elif row.is_automatic and (stored := await read_schema(snapshot, self._place)):
                 await self._store_additions(backend, stored, row, builds)
 
-    async def check_first_write(self, reader: Reader, row: CatalogRow) -> None:
-        """Raise SchemaError if the first write could not store the class's schema. Writes nothing."""
-        await self._first_schema(reader, row)
+    async def check_first_write(self, reader: Reader) -> None:
+        """Raise SchemaError if the table has no schema, and a write could not store that of the class."""
+        row = CatalogRow.decode(await reader.get(self._place.catalog_key))
+        if not row.schema:
+            await self._first_schema(reader, row)
 
     async def _store_first(self, backend: TxnBackend, snapshot: Reader, row: CatalogRow) -> None:
         # A refused class must leave no trace, so it is tried before the steps that prepare the catalog row.
@@ -163,6 +165,7 @@ class FirstUse:
         first_rows = [value async for _, value in reader.scan(*prefix_range(self._place.rows_head), limit=1)]
         # All versions but the first store a description before they write, so such a table has no running writer.
         if described is None and not first_rows and await is_empty(reader, self._place.data_ranges[1:]):
+            await self._refuse_second_table(reader)
             schema = self._own_schema()
             check_schema(schema)
             return schema, None
@@ -190,6 +193,15 @@ class FirstUse:
         schema = own.replace(indexes=indexes, has_extras=own.has_extras or bool(first_rows))
         check_schema(schema)
         return schema, past
+
+    async def _refuse_second_table(self, reader: Reader) -> None:
+        """Raise SchemaError if the table only seems new, because it is stored with the other style of keys."""
+        other = self._place._replace(is_text=not self._place.is_text)
+        if is_catalog(await reader.get(other.catalog_key)):
+            raise self._refusal(
+                f"it has keys={other.keys!r}, but is declared with keys={self._place.keys!r}. {_AS_STORED}, or give "
+                "the new table another name or prefix and copy the rows"
+            )
 
     async def _store_additions(
         self, backend: TxnBackend, stored: StoredSchema, row: CatalogRow, builds: str | None
@@ -227,7 +239,7 @@ def _with_advice(error: SchemaError) -> SchemaError:
     if text.endswith(_AS_STORED):
         return error
     reason = text.partition(f". If it is new, {MIGRATE}")[0].removesuffix(f": {MIGRATE}")
-    return free_of_values(SchemaError(f"{reason}. This change needs a migration: {_TAKE_OVER}"))
+    return free_of_values(SchemaError(f"{reason}. This change needs a migration: {ADOPT_AND_CHANGE}"))
 
 
 def _start_anew(row: CatalogRow, declaration: Declaration) -> None:

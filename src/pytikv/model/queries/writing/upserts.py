@@ -96,7 +96,7 @@ class Upsert[R]:
         """Write the row, and return its record. Raises the errors of an insert and of an update."""
         if (last := await self._rows.bindings.outdated(txn)) is not None:
             await self._renew(txn, last)
-        if (rows := await self._rows.bindings.for_writing(txn)) is not self._rows:
+        if (rows := await self._rows.on(txn)) is not self._rows:
             self._use(rows)
         writer = rows.writer
         insert = writer.request(INSERT, PROGRAM, (self._record,))

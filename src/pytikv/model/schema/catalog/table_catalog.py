@@ -38,7 +38,7 @@ from pytikv.client.txn.for_tables.access import (
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TransactionAborted
 from pytikv.model.errors import SchemaError
-from pytikv.model.schema.catalog.advice import CONVERT_ROWS
+from pytikv.model.schema.catalog.advice import ADOPT_AND_CHANGE, CONVERT_ROWS
 from pytikv.model.schema.catalog.ignored_rules import IgnoredRules
 from pytikv.model.schema.catalog.leases import LeasedCondition, Leases, RowCondition, View
 from pytikv.model.schema.catalog.links import Link
@@ -69,6 +69,9 @@ class Catalog:
         self._make_rules = make_rules
         self.ignored: IgnoredRules | None = None
         """Reports the SQL constraints of the class that the table does not enforce."""
+        self.contradiction = ""
+        """How a class with all stored fields disagrees with the schema's rules or options, or "" if it does not."""
+        self._has_warned = False
         self.record_checks: RecordChecks | None = None
         """Checks each record that is read. It is None unless the class has validators, so other tables pay nothing."""
         self._readable: tuple[Callable[[], object], Leases, int, int] = (lambda: None, Leases(b""), 0, 0)
@@ -150,6 +153,22 @@ class Catalog:
 
     # --- writers ------------------------------------------------------------------------------------------------------
 
+    def report_contradiction(self, backend: TxnBackend) -> None:
+        """Raise SchemaError if the class contradicts an automatic schema. With `strict=False`, warn once instead.
+
+        If migrations own the table, they declare it, and every class is only a view.
+        """
+        if not self.contradiction or not Leases.of(backend, self.key).latest.row.is_automatic:
+            return
+        if backend.config.strict or not self._has_warned:
+            text = f"table {self._schema.name!r} {self.contradiction}"
+            error = SchemaError(
+                f"{text}, so nothing was written. Declare the table as it is stored. If the change is intended, it "
+                f"needs a migration: {ADOPT_AND_CHANGE}"
+            )
+            report(Hazard.CONTRADICTED_SCHEMA, free_of_values(error), strict=backend.config.strict, text=text)
+            self._has_warned = True
+
     def known_write_plan(self, txn: AsyncTransaction) -> WritePlan | None:
         """Return the write plan for `txn` if it is available without a request, and otherwise None."""
         conditions = conditions_of(txn)
@@ -166,6 +185,8 @@ class Catalog:
         write_plan = self.rules.known_write_plan(view, self.write_plan_of(view))
         if write_plan is None or write_plan.schema != self.declaration.digest:
             return None
+        if self.contradiction:
+            self.report_contradiction(backend)
         conditions[self] = _WritePlanCondition(self, backend, leases, view, write_plan)
         return write_plan
 
@@ -175,6 +196,7 @@ class Catalog:
             return write_plan
         backend = backend_of(txn)
         view = await self._view(backend, txn.start_ts)
+        self.report_contradiction(backend)
         view, write_plan = await self.rules.prepare_writes(backend, view, self.write_plan_of(view))
         if write_plan.schema != self.declaration.digest:
             raise _changed("schema", self._schema.name)

@@ -168,7 +168,9 @@ class PlainRows:
 
         It falls back to the table's writer if any row needs a write hook, or if two rows share a key or a unique value.
         """
-        bound = await self._rows.bindings.for_writing(txn)
+        bound = await self._rows.on(txn)
+        if bound.awaits_schema:
+            return await self._rows.writer.insertions(txn, self._new_rows(rows))
         write_plan = await bound.catalog.write_plan(txn)
         columns: list[Sequence[Any]] = list(zip(*rows, strict=True))
         keys, values = columns[_FIRST_KEY::2], columns[_VALUE::2]
