@@ -30,11 +30,11 @@ class Stock:
 def blocking(conflicts, attempts=3):
     def work(txn):
         txn.put(b"k", b"mine")
-        if next(remaining, False):
+        if remaining and remaining.pop():
             with as_rival(), db.begin() as rival:
                 rival.put(b"k", b"theirs")
 
-    remaining = iter([True] * conflicts)
+    remaining = [True] * conflicts
     with pytikv.connect(EMBEDDED) as db:
         db.run(work, attempts=attempts)
 
@@ -43,7 +43,7 @@ def with_asyncio(conflicts, attempts=3):
     async def main():
         async def work(txn):
             await txn.put(b"k", b"mine")
-            if next(remaining, False):
+            if remaining and remaining.pop():
                 with as_rival():
                     async with db.begin() as rival:
                         await rival.put(b"k", b"theirs")
@@ -51,7 +51,7 @@ def with_asyncio(conflicts, attempts=3):
         async with pytikv.connect_async(EMBEDDED) as db:
             await db.run(work, attempts=attempts)
 
-    remaining = iter([True] * conflicts)
+    remaining = [True] * conflicts
     asyncio.run(main())
 
 

@@ -1,8 +1,11 @@
-"""Finds out whether an argument of `run` still has the items that it had before the first attempt.
+"""Finds out whether a value that a retried function gets still has the items that it had before the first attempt.
 
 A *source* is an iterator or a readable stream. It is intact if its position is known and has not changed. An endless
 counter and a stream for output are no sources, because a retry misses nothing of them. A wrapper, such as `enumerate`
 or an uploaded file, stands for the sources inside it.
+
+That is the rule for arguments. A source in the function's closure is intact unless it is known to have lost items,
+because that is where applications keep their sources of ids, and the cursors that each attempt executes again.
 """
 
 from __future__ import annotations
@@ -18,9 +21,10 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from types import AsyncGeneratorType, GeneratorType
 from typing import Any, Final
 
+from pytikv._support.interrupts import pass_interrupt
+
 _CSV_READERS: Final = (type(csv.reader(())), csv.DictReader)
 _ENDLESS: Final = (itertools.count, itertools.cycle)
-_CALLING: Final = type(iter(int, 1))
 _ADAPTERS: Final = (enumerate, filter, map, zip)
 _FILE_ATTRIBUTES: Final = ("file", "stream", "_file")
 """Where the file wrappers of `tempfile`, aiofiles and the web frameworks keep their file."""
@@ -32,32 +36,30 @@ def may_be_source(kind: type) -> bool:
     return issubclass(kind, (Iterator, AsyncIterator)) or _may_wrap_file(kind)
 
 
-def watcher_of(given: object) -> Callable[[], bool | None] | None:
-    """Note the positions of an argument's sources, and return a function that says whether all are still intact.
+def watcher_of(given: object, *, is_argument: bool) -> Callable[[], bool] | None:
+    """Note the positions of a value's sources, and return a function that says whether all are still intact.
 
-    That function returns None if only sources that may be endless are in doubt. Return None if there is no source.
+    Return None if there is no source.
     """
-    starts = [(source, _position(source)) for source in _sources(given)]
+    measure = _position if is_argument else _progress
+    starts = [(source, measure(source)) for source in _sources(given)]
     if not starts:
         return None
-
-    def is_intact() -> bool | None:
-        doubted = [source for source, start in starts if start is None or start != _position(source)]
-        if not doubted:
-            return True
-        return None if all(map(_may_be_endless, doubted)) else False
-
-    return is_intact
+    if is_argument and any(start is None for _, start in starts):
+        return lambda: False
+    return lambda: all(start == measure(source) for source, start in starts)
 
 
-def _may_be_endless(source: object) -> bool:
-    """Return True for `iter(function, sentinel)` and for a class of the application, which often give new ids."""
-    kind = source.__class__
-    if kind is _CALLING:
-        return True
-    is_known = kind.__module__.partition(".")[0] in ("builtins", "itertools", "pytikv")
-    has_rows = _is_stream(kind) or issubclass(kind, _CSV_READERS) or hasattr(kind, "fetchone")
-    return not is_known and not has_rows
+def is_finished_generator(iterator: object) -> bool:
+    """Return True for a generator, plain or asynchronous, that gives no more items."""
+    if type(iterator) is GeneratorType:
+        return inspect.getgeneratorstate(iterator) == inspect.GEN_CLOSED
+    return type(iterator) is AsyncGeneratorType and inspect.getasyncgenstate(iterator) == inspect.AGEN_CLOSED
+
+
+def _progress(source: object) -> object:
+    """Like `_position`, but a generator counts as unchanged until it finishes, because it may give new ids."""
+    return is_finished_generator(source) if type(source) in (GeneratorType, AsyncGeneratorType) else _position(source)
 
 
 def _sources(given: Any) -> list[object]:
@@ -141,7 +143,7 @@ def _position(source: Any) -> Any:
     if kind is AsyncGeneratorType:
         # The caller refuses a finished one.
         return None if inspect.getasyncgenstate(source) == inspect.AGEN_SUSPENDED else 0
-    if kind.__module__ == "builtins" and hasattr(kind, "__length_hint__"):
+    if kind.__module__ in ("builtins", "collections") and hasattr(kind, "__length_hint__"):
         return source.__length_hint__()
     return None
 
@@ -149,6 +151,7 @@ def _position(source: Any) -> Any:
 def _offset(stream: Any) -> Any:
     try:
         return stream.tell()
-    except OSError, ValueError:
+    except Exception:
+        pass_interrupt()
         # A pipe has no offset, and neither has a closed file or a text file in the middle of an iteration.
         return None

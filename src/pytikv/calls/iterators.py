@@ -6,8 +6,10 @@ each iterator gave. A later attempt is refused if it gets none of them. It goes 
 that it has executed again, or if a write beside the transaction has committed them (`note_committed`).
 
 An iterator that the program has wrapped or read itself cannot be recognized. If it is an argument of `run`, it is
-judged before the retry, which is refused unless the argument shows that it is intact, or may be an endless source of
-ids (`iterator_positions`).
+judged before the retry, which is refused unless the argument shows that it is intact. If it is in the function's
+closure, the retry is refused if it shows that it has lost items (`iterator_positions`).
+
+Here, "iterator" includes each iterable that is no collection, because it may wrap an iterator, as a progress bar does.
 """
 
 from __future__ import annotations
@@ -15,17 +17,24 @@ from __future__ import annotations
 import functools
 import inspect
 import logging
-import warnings
-from collections.abc import Callable, Iterable, Iterator
-from types import GeneratorType
-from typing import Final, NamedTuple
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, MappingView, Sequence, Set
+from operator import length_hint
+from types import FunctionType, MethodType
+from typing import Any, Final, NamedTuple
 
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.calls.blocks import current_block, surrounding_transactions
+from pytikv.calls.iterator_positions import is_finished_generator, may_be_source, watcher_of
 from pytikv.errors import InvalidArgument
 
 logger: Final = logging.getLogger("pytikv")
 
 _REMEDY: Final = "make a list of it before the transaction"
+_IDS_AS_ARGUMENT: Final = "If it only gives new ids, let the function take it from an outer scope. "
+_IDS_IN_CLOSURE: Final = "If it only gives new ids, replace it with itertools.count or an endless generator. "
+_FUNCTIONS: Final = (FunctionType, MethodType)
+_COLLECTIONS: Final = (list, tuple, Sequence, Set, Mapping, MappingView)
+"""The check for an abstract class is slow, so it comes last. `Collection` would match wrappers such as tqdm too."""
 _EMPTY: Final = (
     "a retried transaction has passed an empty %s, where its earlier attempt had items. If they came from an iterator "
     f"outside the retried function, they are not stored: {_REMEDY}"
@@ -39,6 +48,14 @@ class _Use(NamedTuple):
     """Kept so that no other object gets its id."""
     items: int | None
     """How many it gave. None: it is not known to have been read to its end."""
+
+
+class _Watched(NamedTuple):
+    """An argument of the retried function, or a value in its closure."""
+
+    given: object
+    is_intact: Callable[[], bool]
+    is_argument: bool
 
 
 class _Items[T](list[T]):
@@ -63,12 +80,13 @@ class UsedIterators:
         """The generators from which the program had taken items before a call read the rest."""
         self._report = report
         self._may_be_empty = False
-        self._reported: set[tuple[type, bool]] = set()
-        self._watched: dict[int, tuple[object, Callable[[], bool | None]]] = {}
+        self._reported: set[type] = set()
+        self._watched: dict[int, _Watched] = {}
 
-    def watch(self, given: object, is_intact: Callable[[], bool | None]) -> None:
-        """Note an argument, and the function that says whether it is intact (None: it may be a source of ids)."""
-        self._watched.setdefault(id(given), (given, is_intact))
+    def watch(self, given: object, *, is_argument: bool) -> None:
+        """Note where the sources in a value stand, before the first attempt."""
+        if id(given) not in self._watched and (is_intact := watcher_of(given, is_argument=is_argument)):
+            self._watched[id(given)] = _Watched(given, is_intact, is_argument)
 
     def begin_use(self, iterator: object) -> None:
         """Note an iterator before it is read. Raises InvalidArgument if an earlier attempt may have read a part."""
@@ -83,6 +101,14 @@ class UsedIterators:
         """Note how many items an iterator gave. Raises InvalidArgument if those of an earlier attempt are missing."""
         present = self._present.get(id(iterator))
         if present is None or present.items is not None:
+            return
+        # An array or another collection has given all that it has, however many items it had before.
+        if (
+            isinstance(iterator, Collection)
+            and not isinstance(iterator, Iterator)
+            and length_hint(iterator, -1) == items
+        ):
+            self._present[id(iterator)] = _Use(iterator, items)
             return
         earlier = self._earlier.get(id(iterator))
         if earlier is not None and earlier.items and not items:
@@ -99,52 +125,62 @@ class UsedIterators:
         self._may_be_empty = True
 
     def end_attempt(self) -> None:
-        """Prepare the retry. Raises InvalidArgument if an argument may have lost items."""
+        """Prepare the retry. Raises InvalidArgument if a watched value may have lost items."""
         self._earlier |= self._present
         self._present = {}
-        for given, is_intact in self._watched.values():
-            if id(given) not in self.committed:
-                self._check_argument(given, is_intact)
-            elif id(given) in self._begun:
-                self._report_reuse(given)
+        for watched in self._watched.values():
+            if id(watched.given) not in self.committed:
+                self._check(watched)
+            elif watched.is_argument and id(watched.given) in self._begun:
+                self._report_reuse(watched.given)
 
-    def _check_argument(self, given: object, is_intact: Callable[[], bool | None]) -> None:
+    def _check(self, watched: _Watched) -> None:
+        given, is_intact, is_argument = watched
         use = self._earlier.get(id(given))
-        if _is_finished_generator(given) and (use is None or use.items != 0):
+        if is_argument and is_finished_generator(given) and (use is None or use.items != 0):
             raise _used_up(given)
         # What a call has read is judged when the retry reads it again.
-        if use is None and not (verdict := is_intact()):
-            self._report_reuse(given, may_be_ids=verdict is None)
+        if use is None and not is_intact():
+            self._report_reuse(given, _IDS_AS_ARGUMENT if is_argument else _IDS_IN_CLOSURE)
 
-    def _report_reuse(self, iterator: object, *, may_be_ids: bool = False) -> None:
-        if (type(iterator), may_be_ids) in self._reported:
+    def _report_reuse(self, iterator: object, for_ids: str = "") -> None:
+        if type(iterator) in self._reported:
             return
-        self._reported.add((type(iterator), may_be_ids))
+        self._reported.add(type(iterator))
         retry = f"with the same {type(iterator).__name__}"
         harm = "The retry may miss the items that the failed attempt has already read from it"
         error = InvalidArgument(
-            f"the transaction must be retried {retry}. {harm}. It has written nothing: {_REMEDY}. If the retry "
-            "needs none of them, as with new ids, let the function take it from an outer scope. With strict=False, "
-            "this is a warning"
+            f"the transaction must be retried {retry}. {harm}. It has written nothing: {_REMEDY}. {for_ids}With "
+            "strict=False, this is a warning"
         )
         text = f"a transaction is retried {retry}. {harm}. If the retry needs them, {_REMEDY}"
-        if may_be_ids:
-            warnings.warn(text, stacklevel=1)
-        else:
-            self._report(error, text=text)
+        self._report(error, text=text)
         # Python shows a warning only once, but each such call may have lost rows.
         logger.warning(text)
 
 
-def all_arguments(fn: object, args: Iterable[object]) -> Iterable[object]:
-    """Return the arguments of `fn(txn, *args)`, with those of a partial function."""
-    return [*args, *fn.args, *fn.keywords.values()] if isinstance(fn, functools.partial) else args
+def sources_of(fn: Any, args: Sequence[object]) -> Sequence[tuple[object, bool]]:
+    """Return the values that `fn(txn, *args)` gets and that may be sources, each with whether it is an argument."""
+    if isinstance(fn, functools.partial):
+        fn, args = fn.func, [*args, *fn.args, *fn.keywords.values()]
+    found = [(given, True) for given in args if may_be_source(type(given))] if args else []
+    if type(fn) in _FUNCTIONS and fn.__closure__:
+        for cell in fn.__closure__:
+            try:
+                given = cell.cell_contents
+            except ValueError:
+                # The variable has no value yet.
+                pass_interrupt()
+                continue
+            # The closures of pytikv's own functions hold their state between attempts.
+            if may_be_source(type(given)) and not str(fn.__module__).startswith("pytikv."):
+                found.append((given, False))
+    return found
 
 
 def take_all[T](values: Iterable[T]) -> list[T]:
     """Return the items of an argument. Raises InvalidArgument for an iterator that an earlier attempt has used up."""
-    # Lists and tuples come first, because the check for an abstract class is slow.
-    if isinstance(values, (list, tuple)) or not isinstance(values, Iterator):
+    if isinstance(values, _COLLECTIONS):
         return list(values)
     ledgers = [ledger for ledger in _ledgers() if id(values) not in ledger.committed]
     if not ledgers:
@@ -162,7 +198,7 @@ def iterator_of(values: object) -> object | None:
     """Return the iterator that an argument is, or that `take_all` has read it from, or None."""
     if isinstance(values, _Items):
         return values.source
-    return values if isinstance(values, Iterator) else None
+    return None if isinstance(values, _COLLECTIONS) else values
 
 
 def note_committed(values: object) -> None:
@@ -175,12 +211,6 @@ def note_committed(values: object) -> None:
 def _ledgers() -> list[UsedIterators]:
     found = [txn._used_iterators() for txn in surrounding_transactions()]
     return [ledger for ledger in found if ledger is not None]
-
-
-def _is_finished_generator(iterator: object) -> bool:
-    if type(iterator) is GeneratorType:
-        return inspect.getgeneratorstate(iterator) == inspect.GEN_CLOSED
-    return inspect.isasyncgen(iterator) and inspect.getasyncgenstate(iterator) == inspect.AGEN_CLOSED
 
 
 def _used_up(iterator: object) -> InvalidArgument:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import csv
 import dataclasses
@@ -29,7 +30,7 @@ from pytikv.model.batch import multi_get
 from pytikv.model.bulk import load
 from pytikv.model.regions import arrow_part, regions
 from tests.support.cases import each_pair, each_value
-from tests.support.every_call import done, inside
+from tests.support.every_call import done, inside, run_now
 from tests.support.public_names import COMMAND, is_ours, public_names
 from tests.support.retrying import LEVELS, MODES, STORES, STRICTNESS, TWINS, places, play
 
@@ -670,13 +671,14 @@ def test_an_argument_that_only_looks_like_an_iterator_is_retried(places):
 
 
 @pytest.mark.parametrize("ids", [lambda: Inbox("abcd"), lambda: iter(object, None), lambda: map(str, Inbox("abcd"))])
-def test_an_iterator_that_may_be_an_endless_source_of_ids_is_retried_with_a_warning(places, ids):
+@STRICTNESS
+def test_an_argument_that_is_an_iterator_of_an_unknown_class_is_reported(places, ids, strict):
     async def script(program):
-        with doubt(strict=False):
+        with doubt(strict):
             await program.retried(lambda txn, given: next(given) and program.lose(txn), ids())
-        assert program.attempts == 2
+        assert program.attempts == (1 if strict else 2)
 
-    play(script, places["embedded"])
+    play(script, places["embedded"], strict=strict)
 
 
 def test_a_file_in_memory_is_neither_copied_nor_moved(places):
@@ -735,3 +737,156 @@ def test_a_fresh_generator_around_a_used_up_one_is_logged(places, twin, caplog):
     with caplog.at_level(logging.WARNING, "pytikv"):
         play(script, places["embedded"], twin)
     assert ["has passed an empty generator" in line for line in caplog.messages] == [True]
+
+
+# --- iterables that are no iterators ----------------------------------------------------------------------------------
+
+
+class Progress:
+    """An iterable around other items."""
+
+    def __init__(self, items):
+        self.items = items
+
+    def __iter__(self):
+        yield from self.items
+
+
+class Bag(Progress):
+    """This has the methods of a collection. Like tqdm, it has no length if its items have none."""
+
+    def __len__(self):
+        return len(self.items)
+
+    def __contains__(self, item):
+        return item in self.items
+
+
+@each_pair(pytest.mark.parametrize("wrapper", [Progress, Bag]), TWINS)
+def test_an_iterable_around_an_iterator_is_checked_like_that_iterator(places, wrapper, twin):
+    async def script(program):
+        scene = await scene_of(program)
+
+        async def work(txn, rows):
+            await done(scene.items.put_many(txn, rows))
+            await program.lose(txn)
+
+        with pytest.raises(pytikv.InvalidArgument, match=USED_UP):
+            await program.retried(work, wrapper(generator(ROWS)))
+        program.attempts = 0
+        await program.retried(work, wrapper(ROWS))
+        assert await done(scene.items.get_many(scene.db, [1, 2])) == ROWS
+
+    play(script, places["embedded"], twin)
+
+
+@pytest.mark.parametrize("wrapper", [Bag, lambda keys: keys, collections.UserList])
+def test_a_collection_may_change_between_attempts(places, wrapper):
+    async def script(program):
+        keys = {b"a", b"b"}
+
+        async def work(txn, given):
+            await done(txn.batch_get(given))
+            keys.clear()
+            await program.lose(txn)
+
+        await program.retried(work, wrapper(keys))
+        assert program.attempts == 2
+
+    play(script, places["embedded"])
+
+
+@TWINS
+def test_an_iterable_whose_items_are_committed_is_retried(places, twin):
+    async def script(program):
+        scene = await scene_of(program)
+
+        async def work(txn, rows):
+            await in_an_inner_block(scene, rows)
+            await program.lose(txn)
+
+        await program.retried(work, Progress(generator(scene.pairs)))
+        assert await done(scene.db.snapshot().batch_get(scene.keys)) == dict(scene.pairs)
+
+    play(script, places["embedded"], twin)
+
+
+# --- closures ---------------------------------------------------------------------------------------------------------
+
+
+async def run_with_closure(program, twin, rows, taken):
+    """Run a function that takes items from `rows` in its closure, and whose first attempt fails."""
+
+    async def work(txn):
+        program.attempts += 1
+        list(itertools.islice(rows, taken))
+        await program.lose(txn)
+
+    def blocking_work(txn):
+        # This puts the variable into the closure.
+        assert rows is not None
+        run_now(work(txn))
+
+    await done(program.db.run(blocking_work if twin == "blocking" else work))
+
+
+def finished():
+    rows = generator("ab")
+    list(rows)
+    return rows
+
+
+LOSING_ITEMS = {
+    "file": (lambda: io.StringIO("a\nb\n"), 1),
+    "csv": (lambda: csv.reader("ab"), 1),
+    "csv with names": (lambda: csv.DictReader("abc"), 1),
+    "list": (lambda: iter([1, 2]), 1),
+    "deque": (lambda: iter(collections.deque("ab")), 1),
+    "enumerate": (lambda: enumerate("ab"), 1),
+    "generator": (lambda: generator("ab"), None),
+    "map of a generator": (lambda: map(str, generator("ab")), None),
+}
+KEEPING_ITEMS = {
+    "untouched file": (lambda: io.StringIO("a\n"), 0),
+    "file for output": (io.StringIO, 0),
+    "untouched list": (lambda: iter([1]), 0),
+    "generator of ids": (lambda: generator(itertools.count()), 1),
+    "generator that had finished before": (finished, None),
+    "counter": (itertools.count, 1),
+    "function": (lambda: iter(object, None), 1),
+    "cursor": (lambda: Inbox("ab"), None),
+}
+
+
+@each_pair(pytest.mark.parametrize("source", LOSING_ITEMS), TWINS, STRICTNESS)
+def test_a_source_in_the_closure_that_has_lost_items_is_reported(places, source, twin, strict):
+    async def script(program):
+        make, taken = LOSING_ITEMS[source]
+        with doubt(strict):
+            await run_with_closure(program, twin, make(), taken)
+        assert program.attempts == (1 if strict else 2)
+
+    play(script, places["embedded"], twin, strict=strict)
+
+
+@each_value(pytest.mark.parametrize("source", KEEPING_ITEMS), TWINS)
+def test_other_iterators_in_the_closure_are_retried(places, source, twin):
+    async def script(program):
+        make, taken = KEEPING_ITEMS[source]
+        await run_with_closure(program, twin, make(), taken)
+        assert program.attempts == 2
+
+    play(script, places["embedded"], twin)
+
+
+def test_a_closure_may_have_a_variable_without_a_value(places):
+    async def script(program):
+        def work(txn):
+            nonlocal result
+            result = 1
+
+        result: int
+        program.db.run(work)
+        assert result == 1
+
+    play(script, places["embedded"])

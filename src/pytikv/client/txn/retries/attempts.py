@@ -21,8 +21,7 @@ from typing import Final
 
 from pytikv.calls.blocks import current_block, surrounding_transactions
 from pytikv.calls.current import current_deadline, end_of_call
-from pytikv.calls.iterator_positions import may_be_source, watcher_of
-from pytikv.calls.iterators import UsedIterators, all_arguments
+from pytikv.calls.iterators import UsedIterators, sources_of
 from pytikv.calls.outcome import may_retry, settle
 from pytikv.client.arguments import check_count
 from pytikv.client.regions.features import Feature
@@ -202,11 +201,9 @@ class Attempts:
         return self._iterators
 
     def note_arguments(self, fn: object, args: Sequence[object]) -> None:
-        """Note where the files and iterators among the arguments stand, before the first attempt."""
-        for given in all_arguments(fn, args):
-            kind: type = type(given)
-            if may_be_source(kind) and (is_intact := watcher_of(given)):
-                self.used_iterators().watch(given, is_intact)
+        """Note where the files and iterators in the arguments and the closure stand, before the first attempt."""
+        for given, is_argument in sources_of(fn, args):
+            self.used_iterators().watch(given, is_argument=is_argument)
 
     def is_past_half_time(self) -> bool:
         """Return True if the call has used half of its time."""

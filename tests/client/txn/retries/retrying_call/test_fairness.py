@@ -143,15 +143,15 @@ async def test_a_few_quick_conflicts_take_no_locks(sim, writes_row):
     async def work(txn):
         await (add_one(txn) if writes_row else txn.get(b"row"))
         await txn.put(b"own", b"")
-        if next(conflicts, None):
+        if conflicts and conflicts.pop():
             with as_rival():
                 async with other.begin(pessimistic=True) as writer:
                     await writer.get_for_update(b"row", wait=0)
                     await add_one(writer)
 
-    db, other, conflicts = await sim.connect(watched=True), await sim.connect(), iter(range(1, 6))
+    db, other, conflicts = await sim.connect(watched=True), await sim.connect(), [True] * 5
     await db.run(work)
-    assert next(conflicts, None) is None
+    assert not conflicts
     assert "KvPessimisticLock" not in sim.requests()
 
 
