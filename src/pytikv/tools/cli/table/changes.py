@@ -102,7 +102,7 @@ def update(
     table = find_table(flags.tables, name)
     texts, given = texts_of(table), _assignments(changes)
     check_fields(table, list(given))
-    wanted, values = key_of(table, key), {field: texts.value(field, text) for field, text in given.items()}
+    wanted, values = key_of(table, key), {field: texts.compared(field, text) for field, text in given.items()}
     for field, text in given.items():
         with contextlib.suppress(ValueError, RecursionError):  # most texts are not JSON
             _refuse_surplus(table, field, json.loads(text))

@@ -8,22 +8,77 @@ import json
 import typing
 import warnings
 from collections.abc import Callable, Collection, Iterable, Mapping
+from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from pytikv.introspection.libraries import PYDANTIC_EXTRAS, pydantic_decorators, pydantic_extras
+from pytikv.model.errors import shown
 from pytikv.model.records.fields import ClassView, Field, has_decimals, has_records
-from pytikv.model.records.hints import accepts_aliases, input_names
+from pytikv.model.records.hints import accepts_aliases, class_of, input_names, reachable
 from pytikv.model.records.kinds.dataclass import DataclassRecords
+from pytikv.model.records.kinds.pydantic.schemas import code_gets_field, code_gets_record, parses_json
 from pytikv.model.records.kinds.rebuilt import ReconstructedRecords
+from pytikv.model.records.scalars import PYDANTIC_TYPES
 
 if TYPE_CHECKING:
     from pytikv.model.records.plain import Plain
 
 
-class PydanticDataclassRecords[R](DataclassRecords[R]):
-    """Records that are instances of a pydantic dataclass."""
+class _ValidatedRecords[R](ReconstructedRecords[R]):
+    """Records that pydantic validates. In an update, it would also turn True into 1, and 10 into the time 00:00:10."""
 
     checks_itself = True
+
+    def typed_changes(self, changes: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Convert the values of an update. Raises RowError for a value that a dataclass would refuse."""
+        for name, value in changes.items():
+            if name in self._standard_fields:
+                self.type_of(name).typed(value)
+                self._check_elements(name, value)
+        # A validator must receive the value exactly as the caller gave it.
+        if self.runs_code:
+            return changes
+        return super().typed_changes(changes)
+
+    @cached_property
+    def _standard_fields(self) -> frozenset[str]:
+        """The fields that have only standard types, and whose input no validator converts."""
+        if code_gets_record(self.cls):
+            return frozenset()
+        standard = [name for name, field in self.fields.items() if all(map(_is_standard, reachable(field.hint)))]
+        converted = [name for name in standard if code_gets_field(self.cls, name) or parses_json(self.cls, name)]
+        return frozenset(standard).difference(converted)
+
+    def _check_elements(self, name: str, value: object) -> None:
+        import msgspec
+
+        if not isinstance(value, (list, tuple, set, frozenset, dict)):
+            return
+        try:
+            self._strict.decoder(self.fields[name].hint)(self._strict.encode_unsorted(value))
+        except msgspec.ValidationError as error:
+            raise self.error(f"cannot be {shown(value)}: {error}", name) from None
+        except TypeError, ValueError, OverflowError, RecursionError:
+            pass  # msgspec does not support this type or value, so only pydantic can judge it
+
+    @cached_property
+    def _strict(self) -> Plain:
+        from pytikv.model.records.plain import Plain
+
+        # Unlike JSON, MessagePack has NaN and tells bytes from strings.
+        return Plain("msgpack", self.cls)
+
+
+def _is_standard(arm: Any) -> bool:
+    """Return False for a record class, which pydantic creates from a dict, and for a type such as `SecretStr`."""
+    cls = class_of(arm)
+    if cls is not None and cls.__module__ == "pydantic.types" and cls.__name__ in PYDANTIC_TYPES:
+        return True
+    return not hasattr(cls, "__get_pydantic_core_schema__") and not has_records(arm)
+
+
+class PydanticDataclassRecords[R](_ValidatedRecords[R], DataclassRecords[R]):
+    """Records that are instances of a pydantic dataclass."""
 
     def create(self, values: dict[str, Any]) -> R:
         from pytikv.model.records.kinds.pydantic.dataclasses import builder_of
@@ -36,10 +91,8 @@ class PydanticDataclassRecords[R](DataclassRecords[R]):
         return typing.cast("R", builder_of(self.cls).restore(self.values(record, self.fields)))
 
 
-class ModelRecords[R](ReconstructedRecords[R]):
+class ModelRecords[R](_ValidatedRecords[R]):
     """Records that are instances of a pydantic model, which includes those of SQLModel."""
-
-    checks_itself = True
 
     def __init__(self, view: ClassView, table: str, codec: str) -> None:
         from pytikv.model.records.plain import Plain, model_form

@@ -109,6 +109,11 @@ def code_gets_field(cls: Any, field: str) -> bool:
     return any(map(gets_input, _nodes(schema["schema"], {one["ref"]: one for one in schema["definitions"]})))
 
 
+def parses_json(cls: Any, field: str) -> bool:
+    """Return True if a field has the type `Json`, whose input is a string with the value."""
+    return any(node["type"] == "json" for node in nodes_of(field_schemas(cls).get(field)))
+
+
 def may_leave_type(cls: Any, field: str) -> bool:
     """Return True if a validator or a setting of pydantic may give a field values that its type does not describe."""
     if not has_pydantic_schema(cls):
