@@ -151,7 +151,7 @@ FIXED: dict[str, dict[str, str]] = {
         "model": "_SHOWN _EXPLAINED _MAX_SPLIT KEPT_PROBLEMS",
         "model.queries": "MAX_CURSOR_CHARS MAX_DEPTH MAX_LEVELS MAX_COMBINATIONS MAX_DIGITS _MAX_ERRORS MAX_RULE_DEPTH",
         "model.migrations.runner": "_KEPT_VERSIONS _SAMPLE_ROWS _SAMPLE_BYTES _PAGE_ROWS",
-        "model.records": "MAX_VALUE_BYTES _MAX_VERSION _MAX_DIGITS",
+        "model.records": "MAX_VALUE_BYTES _MAX_VERSION _MAX_DIGITS _FLOAT32_OVERFLOW",
         "model.references": "MAX_ROWS MAX_BYTES",
         "model.storage": "MAX_SHARDS",
         "codec.tuples": "_MAX_DEPTH",

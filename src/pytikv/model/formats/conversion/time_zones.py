@@ -103,9 +103,9 @@ def _declares(hint: Any, pydantic_name: str, *, tz: bool) -> bool:
 
 
 def has_aware_times(hint: Any) -> bool:
-    """Return True if a type hint has nested datetimes that must have a time zone."""
+    """Return True if a type hint has datetimes, at any depth, that must have a time zone."""
     inner = (one for arm in reachable(hint) for one in (*typing.get_args(arm), *member_hints(arm).values()))
-    return any(map(_is_aware, inner))
+    return _is_aware(hint) or any(map(_is_aware, inner))
 
 
 def read_in_zone(read: Callable[[str], Any], hint: Any, zone: datetime.tzinfo, text: str) -> Any:
@@ -158,4 +158,10 @@ def _aware(value: str | datetime.datetime, zone: datetime.tzinfo) -> str | datet
         moment = datetime.datetime.fromisoformat(value)
     except ValueError:
         return value
-    return value if moment.tzinfo else in_zone(moment, zone).isoformat()
+    if moment.tzinfo:
+        return value
+    zoned = in_zone(moment, zone)
+    # `isoformat` would drop the nanoseconds that a protobuf `Timestamp` can hold.
+    if len(value.partition(".")[2]) > 6:
+        return f"{value}{zoned:%:z}"
+    return zoned.isoformat()

@@ -7,6 +7,7 @@ from typing import Any, Final
 PACKAGE: Final = "google.protobuf."
 TIMESTAMP: Final = PACKAGE + "Timestamp"
 DURATION: Final = PACKAGE + "Duration"
+TIMES: Final = (TIMESTAMP, DURATION)
 WRAPPERS: Final = "google/protobuf/wrappers.proto"
 WITH_OWN_JSON: Final = frozenset(PACKAGE + name for name in ("Struct", "Value", "ListValue", "FieldMask", "Any"))
 

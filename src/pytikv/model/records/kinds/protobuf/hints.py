@@ -17,13 +17,14 @@ from typing import Annotated, Any
 
 from pytikv._support.dates import datetime
 from pytikv.model.records.kinds.protobuf.descriptors import (
+    TIMES,
     TIMESTAMP,
     WRAPPERS,
     entry_of,
     is_repeated,
     protobuf_class,
 )
-from pytikv.model.records.kinds.protobuf.values import OWN_TIME, converted_items, enum_number, float32, own_text, plain
+from pytikv.model.records.kinds.protobuf.values import converted_items, enum_number, float32, own_text, plain
 from pytikv.model.records.refinements import Refinement, refinement_of
 
 
@@ -52,7 +53,7 @@ def _element_hint(field: Any) -> Any:
 
     holder = GetMessageClass(nested)
     read_text = functools.partial(own_text, holder)
-    if nested.full_name in OWN_TIME:
+    if nested.full_name in TIMES:
         cls, tz = (datetime.datetime, True) if nested.full_name == TIMESTAMP else (datetime.timedelta, None)
         return Annotated[cls, Refinement(convert=plain, holder=holder, read_text=read_text, tz=tz)]
     if nested.file.name == WRAPPERS:

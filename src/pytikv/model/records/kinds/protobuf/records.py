@@ -45,7 +45,7 @@ class MessageRecords[R](Records[R]):
         return error.field if isinstance(error, MisfitError) else ""
 
     def create(self, values: dict[str, Any]) -> R:
-        return filled(self.cls(), values)
+        return filled(self.cls(), {name: value for name, value in values.items() if value is not None})
 
     def get(self, record: R, name: str) -> Any:
         if name in self._properties:

@@ -6,6 +6,8 @@ import base64
 import contextlib
 import functools
 import json
+import math
+import numbers
 import re
 import struct
 from collections.abc import Callable, Iterable, Mapping
@@ -15,6 +17,7 @@ from pytikv._support.dates import datetime
 from pytikv.model.records.kinds.protobuf.descriptors import (
     DURATION,
     PACKAGE,
+    TIMES,
     TIMESTAMP,
     WITH_OWN_JSON,
     WRAPPERS,
@@ -25,8 +28,18 @@ from pytikv.model.records.kinds.protobuf.descriptors import (
 )
 
 _EPOCH: Final = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
-OWN_TIME: Final = {TIMESTAMP: re.compile(r".{19}\.\d{7,9}(?:Z|[+-]\d\d:\d\d)"), DURATION: re.compile(r"-?[\d.]+s")}
-"""Matches the strings that only protobuf's parser reads without loss."""
+_MAX_DURATION: Final = datetime.timedelta(seconds=315_576_000_000)
+"""From duration.proto."""
+_SECONDS: Final = re.compile(r"-?[\d.]+s|-?\d+\.\d{7,9}")
+"""Matches a `Duration` in protobuf's notation, or a number of seconds that a timedelta would round."""
+_NANOSECONDS: Final = re.compile(r"\.\d{6}(\d{1,3})(?!\d)")
+"""Finds the digits that Python's times lack."""
+_WRAPPED_STRING: Final = re.compile(r'\{"value":"(?:[^"\\]|\\.)*"\}')
+"""Matches a `StringValue` that was written as an object with its one field."""
+_JSON_BOOLS: Final = {"true": True, "false": False}
+_PLAIN_NAMES: Final = {TIMESTAMP: "datetime or a Timestamp", DURATION: "timedelta or a Duration"}
+_FLOAT32_OVERFLOW: Final = 2.0**128 - 2.0**103
+"""The least number that IEEE 754 rounds to infinity in 32 bits."""
 
 
 class MisfitError(ValueError):
@@ -47,7 +60,7 @@ def plain(value: Any) -> Any:
     if not is_message(type(value)):
         return converted_items(plain, value)
     name = value.DESCRIPTOR.full_name
-    if name in OWN_TIME:
+    if name in TIMES:
         # Other languages can store a time that Python does not have.
         with contextlib.suppress(OverflowError):
             span = datetime.timedelta(0, value.seconds, int(value.nanos / 1000))
@@ -83,9 +96,10 @@ def float32(value: Any) -> Any:
 
 
 def filled[M](message: M, members: Mapping[str, Any], *, is_json: bool = False) -> M:
-    """Set fields of a message to plain values or messages, and return it. None sets nothing. Raises ValueError.
+    """Set fields of a message to plain values or messages, and return it. Raises ValueError.
 
-    With `is_json`, names and values may also be in protobuf's JSON form, and unknown names are skipped.
+    None leaves a field with presence unset, and is refused for other fields. With `is_json`, names and values may also
+    be in protobuf's JSON form, None stands for any default, and unknown names are skipped.
     """
     described: Any = message.DESCRIPTOR  # type: ignore[attr-defined]  # it is a message
     setters, chosen = _setters(described, is_json), dict[str, str]()
@@ -94,8 +108,8 @@ def filled[M](message: M, members: Mapping[str, Any], *, is_json: bool = False) 
             if is_json and not described.full_name.startswith(PACKAGE):
                 continue
             raise ValueError(f"its message has no field {name!r}")
-        field, oneof, takes_null, assign = setters[name]
-        if value is None and not takes_null:
+        field, oneof, skips_none, assign = setters[name]
+        if value is None and skips_none:
             continue
         try:
             if oneof and chosen.setdefault(oneof, field) != field:
@@ -112,8 +126,10 @@ def _setters(message: Any, is_json: bool) -> dict[str, tuple[str, str, bool, Cal
     found = {}
     for field in message.fields:
         oneof = getattr(field.containing_oneof, "name", "")
+        # In JSON, null is one of the things that a `Value` can hold.
         is_value = getattr(field.message_type, "full_name", "") == PACKAGE + "Value" and not is_repeated(field)
-        found[field.name] = (field.name, oneof, is_json and is_value, _setter(field, is_json))
+        skips_none = not is_value if is_json else field.has_presence
+        found[field.name] = (field.name, oneof, skips_none, _setter(field, is_json))
     return {field.json_name: found[field.name] for field in message.fields if is_json} | found
 
 
@@ -123,22 +139,25 @@ def _setter(field: Any, is_json: bool) -> Callable[[Any, Any], None]:
     convert = None if item.message_type else _scalar_converter(item, is_json)
 
     def set_map(message: Any, values: Any) -> None:
+        if not isinstance(values, Mapping):
+            raise TypeError("it must be a dict")
         held = getattr(message, name)
         for key, value in values.items():
-            key = convert_key({"true": True, "false": False}.get(key, key) if has_bool_keys else key)
+            key = convert_key(_JSON_BOOLS.get(key, key) if is_json and has_bool_keys else key)
             if convert is None:
                 _fill(held[key], value, is_json)
             else:
                 held[key] = convert(value)
 
     def set_list(message: Any, values: Any) -> None:
-        if isinstance(values, (str, bytes, Mapping)) or not isinstance(values, Iterable):
-            raise TypeError("it must be a list; in a file, write it as JSON")
+        if isinstance(values, (str, bytes, bytearray, Mapping)) or not isinstance(values, Iterable):
+            raise TypeError("it must be a list; in a file, write it as JSON" if is_json else "it must be a list")
         held = getattr(message, name)
-        if convert is not None:
+        if convert is None:
+            for value in values:
+                _fill(held.add(), value, is_json)
+        else:
             held.extend(list(map(convert, values)))
-        for value in values if convert is None else ():
-            _fill(held.add(), value, is_json)
 
     if entry:
         convert_key, has_bool_keys = _scalar_converter(entry[0], is_json), protobuf_class(entry[0]) is bool
@@ -155,16 +174,23 @@ def _fill(target: Any, value: Any, is_json: bool) -> None:
     described = target.DESCRIPTOR
     name = described.full_name
     target.SetInParent()
-    if isinstance(value, str) and name in OWN_TIME and is_json:
+    if isinstance(value, str) and name in TIMES and is_json:
         value = own_text(type(target), value) or _iso_time(name, value)
-    if is_message(type(value)):
+    if type(value) is type(target):
         target.CopyFrom(value)
+    elif is_message(type(value)) and value.DESCRIPTOR.full_name == name:
+        # The class is from another descriptor pool.
+        target.MergeFromString(value.SerializePartialToString())
     elif isinstance(value, datetime.datetime) and name == TIMESTAMP:
         if value.utcoffset() is None:
             raise ValueError("it has no time zone: add an offset such as Z, or pass time_zone to a load")
         target.FromDatetime(value)
+        target.nanos += getattr(value, "nanosecond", 0)  # the times of pandas have them
     elif isinstance(value, datetime.timedelta) and name == DURATION:
+        if abs(value) > _MAX_DURATION:
+            raise ValueError("a Duration has at most 10,000 years")
         target.FromTimedelta(value)
+        target.FromNanoseconds(target.ToNanoseconds() + getattr(value, "nanoseconds", 0))
     elif name in WITH_OWN_JSON and (is_json or name == PACKAGE + "Struct" or not isinstance(value, Mapping)):
         from google.protobuf import json_format
 
@@ -177,28 +203,37 @@ def _fill(target: Any, value: Any, is_json: bool) -> None:
     elif described.file.name == WRAPPERS and value is not None:
         filled(target, {"value": value}, is_json=is_json)
     else:
-        raise TypeError(f"it must be a {described.name}")
+        raise TypeError(f"it must be a {_PLAIN_NAMES.get(name, described.name)}")
 
 
 def _scalar_converter(field: Any, is_json: bool) -> Callable[[Any], Any]:
     cls, enum = protobuf_class(field), field.enum_type
     read: Any = {int: int, float: float, bytes: _bytes_of_text}.get(cls) if is_json else None
+    accepted: Any = {int: numbers.Integral, float: numbers.Real}.get(cls, cls)
 
     def convert(value: Any) -> Any:
         if type(value) is cls:
             return value
-        if isinstance(value, str) and enum is not None and (is_json or value in enum.values_by_name):
+        value = plain(value)
+        if isinstance(value, str) and enum is not None and (is_json or not value.lstrip("-").isdigit()):
             return enum_number(enum, value)
         if isinstance(value, str) and read is not None:
             return read(value)
         if cls is int and isinstance(value, float) and value.is_integer():
             return int(value)
         # Protobuf would take 2 for True, True for 1.0, and bytes for their text.
-        if isinstance(value, bool) is not (cls is bool) or (cls is str and not isinstance(value, str)):
+        if not isinstance(value, accepted) or (isinstance(value, bool) and cls is not bool):
             raise TypeError(f"it must be {cls.__name__}")
         return value
 
-    return convert
+    def convert_float32(value: Any) -> Any:
+        number = convert(value)
+        # Protobuf would store infinity.
+        if _FLOAT32_OVERFLOW <= abs(number) < math.inf:
+            raise ValueError("it is too large for a float of 32 bits")
+        return number
+
+    return convert_float32 if field.type == field.TYPE_FLOAT else convert
 
 
 def enum_number(enum: Any, text: str) -> int:
@@ -215,17 +250,33 @@ def _bytes_of_text(text: str) -> bytes:
 
 
 def own_text(cls: Any, text: str) -> Any:
-    """Parse a well-known type in protobuf's notation, or in that of an export without the class. Else return None."""
+    """Parse a well-known type in a notation that the parser of its plain value would refuse or round.
+
+    These are protobuf's durations, times with nanoseconds, and JSON objects with the type's fields. Return None for
+    other notations. Raises ValueError.
+    """
     name = cls.DESCRIPTOR.full_name
-    if text.startswith(('{"seconds":', '{"value":')):
-        if name == PACKAGE + "StringValue":
-            raise ValueError("this may be a text or its wrapper: write it as JSON, in a column that ends in :json")
+    if name == PACKAGE + "StringValue":
+        if _WRAPPED_STRING.fullmatch(text):
+            raise ValueError("this may be a string or its wrapper: write it as JSON, in a column that ends in :json")
+    elif text.startswith(('{"seconds":', '{"value":')):
         return filled(cls(), json.loads(text), is_json=True)
-    if name not in OWN_TIME or not OWN_TIME[name].fullmatch(text):
+    if name == DURATION and _SECONDS.fullmatch(text):
+        duration = cls()
+        duration.FromJsonString(text.removesuffix("s") + "s")
+        return duration
+    fine = _NANOSECONDS.search(text)
+    if name not in TIMES or fine is None or not int(fine[1]):
         return None
-    message = cls()
-    message.FromJsonString(text)
-    return message
+    if name == DURATION:
+        raise ValueError("write a duration with nanoseconds in seconds, as in 1.000000001s")
+    time = datetime.datetime.fromisoformat(text.strip())
+    if time.tzinfo is None:
+        raise ValueError("a time with nanoseconds needs an offset, such as Z")
+    timestamp = cls()
+    timestamp.FromDatetime(time)
+    timestamp.nanos += int(fine[1].ljust(3, "0"))
+    return timestamp
 
 
 def _iso_time(name: str, text: str) -> Any:
