@@ -185,9 +185,9 @@ def test_parts_of_keys_that_do_not_fit():
             records.lookup_value("ratio", value)
 
 
-def test_none_clears_a_field_of_a_message():
+def test_the_adapter_of_a_message_copies_it():
     records, store = records_of(metapb.Store, "store"), metapb.Store(id=1, address="a", labels=[{"key": "a"}])
-    changes = {"labels": None, "address": None, "id": 2}
+    changes = {"labels": [], "address": "", "id": 2}
     assert records.replace(store, changes) == records.create(changes) == metapb.Store(id=2)
     assert (records.with_field(store, "id", 3).id, store.id) == (3, 1)
     with pytest.raises(SchemaError, match="leave out renamed"):
