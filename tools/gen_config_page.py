@@ -29,8 +29,7 @@ These checks raise errors by default. With `strict=False`, they give warnings, a
 that finds a wrong result always raises. A few Python warnings do not depend on `strict`, because the call does what
 this manual says: a query may read a whole partial index, a condition counts as false for a value of another class, a
 codec will refuse some values of a field, a retry repeats an inner transaction, or something was not closed.
-Two more report what pytikv cannot judge: a retry gets an iterator that may be an endless source of ids, or `run` gets
-an option and a function with `**keywords`.
+One more reports what pytikv cannot judge: `run` gets an option and a function with `**keywords`.
 
 | check | a correct program that triggers it |
 |---|---|

@@ -31,6 +31,10 @@ class Hazard(enum.Enum):
         "A retry gets an iterator or a file from which the failed attempt may have read.",
         "A generator only gives new ids, or the function rewinds the file.",
     )
+    STALE_WRITE = (
+        "A task writes a key that another task of the same transaction has changed since the first one read it.",
+        "Both tasks set the same flag, or the last write is meant to win.",
+    )
     SHADOWED_KEYWORD = (
         "`run` takes a keyword as its option, while its function's parameter of that name gets only its default.",
         "`priority=` is meant for the transaction, and the function's default is right.",

@@ -85,6 +85,19 @@ def refused():
 # --- updates ---
 
 
+def test_without_strict_a_stale_write_warns_and_is_applied(place):
+    async def main():
+        async with pytikv.AsyncTransactionClient.connect(place.url, **place.options | {"strict": False}) as db:
+            async with db.begin() as txn:
+                await txn.get(b"flag")
+                await elsewhere(txn.put, b"flag", b"theirs")
+                with pytest.warns(UserWarning, match="another task"):
+                    await txn.put(b"flag", b"mine")
+            assert await db.snapshot().get(b"flag") == b"mine"
+
+    asyncio.run(main())
+
+
 @in_both_modes
 async def test_gathered_updates_add_up(txn):
     async def take_from_row():

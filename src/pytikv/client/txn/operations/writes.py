@@ -130,7 +130,7 @@ class TransactionWrites:
     def _check(self, writes: Mapping[bytes, bytes | None]) -> None:
         """Raise InvalidArgument for writes that the running task must not make."""
         if self.tracker is not None:
-            self.tracker.check(writes)
+            self.tracker.check(writes, self.backend.config)
             if self.savepoints is not None:
                 self.savepoints.check_write()
 

@@ -19,6 +19,8 @@ from pytikv.client.txn.state.sharing.access_log import AccessLog, Caller, Change
 from pytikv.errors import InvalidArgument, format_key
 from pytikv.introspection.tasks import runs_one_call
 from pytikv.rt.running_task import running_task
+from pytikv.settings.client_config import ClientConfig
+from pytikv.settings.strictness import Hazard, report
 
 
 class Intent(NamedTuple):
@@ -42,6 +44,9 @@ TableCall = tuple["Tracker | None", Caller, Intent]
 _ADVICE: Final = (
     "hold one asyncio.Lock from the read to the write in each task, or read the key again and compute the write from "
     "its new value"
+)
+_OVERWRITTEN: Final = (
+    f"another task of this transaction changed a key after this task had read it, and that change is lost: {_ADVICE}"
 )
 _FORGOTTEN: Final = (
     "tasks share a transaction that has read or written too many keys to remember them all, so a lost update between "
@@ -105,8 +110,8 @@ class Tracker:
         if not intent.writes:
             self.access_log.note_range(caller, start, end, moment)
 
-    def check(self, writes: Mapping[bytes, bytes | None]) -> None:
-        """Raise InvalidArgument if one of the writes is stale."""
+    def check(self, writes: Mapping[bytes, bytes | None], config: ClientConfig) -> None:
+        """Raise InvalidArgument if one of the writes is stale. Without the option `strict`, warn instead."""
         if not self._is_shared:
             return
         if self.access_log.has_forgotten and not self._has_warned:
@@ -115,10 +120,13 @@ class Tracker:
         caller, intent = self._call()
         for key, value in writes.items():
             if self.access_log.is_stale(caller, key, value, intent.fields) and not intent.is_derived(key):
-                raise InvalidArgument(
-                    f"another task of this transaction changed key {format_key(key)} after this task had read it, and "
-                    f"this write would lose that change: {_ADVICE}"
+                cause = f"another task of this transaction changed key {format_key(key)} after this task had read it"
+                error = InvalidArgument(
+                    f"{cause}, and this write would lose that change: {_ADVICE}. With strict=False, this is a warning"
                 )
+                # A warning often goes to a log, so it does not show the key.
+                report(Hazard.STALE_WRITE, error, strict=config.strict, text=_OVERWRITTEN)
+                return
 
     def wrote(self, writes: Mapping[bytes, bytes | None], *, may_be_undone: bool) -> Sequence[Change]:
         """Record `writes`. Return their changes, which a savepoint passes to `undid` if it rolls them back."""
