@@ -45,7 +45,7 @@ def declared_schema(table: DeclaredTable, records: Records[Any], options: Mappin
         version=options.get("version", 0),
         tag=tag_of(records.cls),
         has_extras=has_extras,
-        fields=by_name(_field(field, table, options) for field in fields.values()),
+        fields=by_name(_field(field, table, options, records.cls) for field in fields.values()),
         indexes=dict(table.indexes),
         checks=dict(table.checks),
         refs=tuple(sorted(_reference(names, ref, table) for names, ref in options["refs"].items())),
@@ -103,7 +103,7 @@ def _fields_of_rules(table: DeclaredTable) -> set[str]:
     return {*table.key_fields, *indexed}.union(*(check.fields for check in table.checks.values()))
 
 
-def _field(field: Field, table: DeclaredTable, options: Mapping[str, Any]) -> Field:
+def _field(field: Field, table: DeclaredTable, options: Mapping[str, Any], cls: Any) -> Field:
     group = next((group for group, names in table.groups.items() if field.name in names), None)
     older = tuple(old for old, new in options["renamed"].items() if new == field.name)
     field = dataclasses.replace(field, group=group, older_stored_names=older)
@@ -113,6 +113,9 @@ def _field(field: Field, table: DeclaredTable, options: Mapping[str, Any]) -> Fi
     if options["ids"] and field.name == table.key_fields[-1]:
         # None only asks for an id, and is never stored.
         field = dataclasses.replace(field, type=union(arm for arm in arms_of(field.type) if arm != NULL))
+    elif hasattr(cls, "__struct_config__") and cls.__struct_config__.omit_defaults:
+        # The struct leaves a default out of its values, even in a field of the key.
+        return field
     return with_implied_missing(dataclasses.replace(field, missing=()))
 
 
