@@ -17,5 +17,7 @@ def test_the_commands_print_what_the_guide_shows(tmp_path):
     for block in blocks(PAGE, "proto") + blocks(PAGE, "py"):
         if block.title:
             (tmp_path / block.title).write_text(block.text)
-    [script], [output] = blocks(PAGE, "sh"), blocks(PAGE, "text")
-    assert run_command(script.text, tmp_path, "embedded://:memory:") == output.text
+    examples = list(zip(blocks(PAGE, "sh"), blocks(PAGE, "text"), strict=True))
+    assert examples
+    for script, output in examples:
+        assert run_command(script.text, tmp_path, "embedded://:memory:") == output.text
