@@ -22,7 +22,7 @@ _ANSWER: Final = b"\x12\x05value"
 
 
 class _Channel:
-    async def batch(self, slot: int, request: bytes, deadline: float) -> bytes:
+    async def batch(self, slot: int, request: bytes, deadline: float, leeway: object = None) -> bytes:
         return _ANSWER
 
 

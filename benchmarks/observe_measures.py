@@ -84,7 +84,7 @@ def _embedded() -> Callable[[bool], float]:
 
 
 class _Channel:
-    async def batch(self, slot: int, request: bytes, deadline: float) -> bytes:
+    async def batch(self, slot: int, request: bytes, deadline: float, leeway: object = None) -> bytes:
         return b""
 
 

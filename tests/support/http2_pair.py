@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from pytikv.wire.http2.connection import Connection
+from pytikv.wire.http2.connection import Connection, ConnectionHandler
 from pytikv.wire.http2.frames import Http2Config
 from pytikv.wire.http2.headers import encode_headers
 from pytikv.wire.http2.streams import Stream
@@ -46,7 +46,7 @@ class Recorder:
         return [entry for entry in self.log if entry[0] == "reset"]
 
 
-class Endpoint:
+class Endpoint(ConnectionHandler):
     """An engine with a handler that records events."""
 
     def __init__(self, *, client: bool, config: Http2Config | None = None) -> None:

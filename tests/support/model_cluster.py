@@ -172,11 +172,18 @@ class Model:
         def __init__(self, model: Model, address: str) -> None:
             self.model, self.address = model, address
 
-        async def batch(self, slot: int, request: bytes, deadline: float) -> bytes:
+        async def batch(self, slot: int, request: bytes, deadline: float, leeway: object = None) -> bytes:
             return self.model.serve(self.address, SLOTS[slot], request, deadline)
 
         async def unary(
-            self, path: bytes, request: bytes, *, deadline: float, metadata: Any = (), max_bytes: Any = None
+            self,
+            path: bytes,
+            request: bytes,
+            *,
+            deadline: float,
+            metadata: Any = (),
+            max_bytes: Any = None,
+            leeway: object = None,
         ) -> bytes:
             self.model.alone.append((path.rpartition(b"/")[2].decode(), dict(metadata)))
             return self.model.serve(self.address, path.rpartition(b"/")[2].decode(), request, deadline)

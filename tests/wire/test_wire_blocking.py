@@ -302,6 +302,26 @@ def test_keepalive_ends_a_silent_connection_although_all_calls_are_short(kind: s
 
 
 @both
+@pytest.mark.parametrize("how", ["batch", "unary"])
+def test_progress_moves_the_deadline_up_to_its_limit(kind: str, how: str) -> None:
+    async def body(rt: Any, channel: ClientChannel) -> None:
+        began = rt.now()
+        deadline, leeway = began + 0.05, (began, began + 0.15)
+        channel.progress.note_receiving(began, began + 1000)
+        if how == "batch":
+            error = await error_of(channel.batch(13, b"x", deadline, leeway))
+        else:
+            error = await error_of(channel.unary("/a/b", b"", deadline=deadline, leeway=leeway))
+        assert error.status == Status.DEADLINE_EXCEEDED
+        # A machine that stalls may leave no time to send.
+        assert error.not_processed or rt.now() >= began + 0.13
+
+    first = frames.settings_frame({})
+    with serving(lambda rt: OtherServer(first, close=False)) as server:
+        run_on(kind, server.port, body)
+
+
+@both
 def test_short_calls_keep_a_connection_that_responds_to_pings(kind: str) -> None:
     async def body(rt: Any, channel: ClientChannel) -> None:
         for _ in range(10):

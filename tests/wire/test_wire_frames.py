@@ -19,7 +19,7 @@ from pytikv.proto import tikvpb_pb2 as tikvpb
 from pytikv.rt.tasks import LoopFuture
 from pytikv.wire.batch_commands import BATCH_COMMANDS_PATH, BatchStream
 from pytikv.wire.config import ChannelConfig
-from pytikv.wire.http2.connection import Connection
+from pytikv.wire.http2.connection import Connection, ConnectionHandler
 from pytikv.wire.request_headers import RequestHeaders
 
 REQUESTS = {
@@ -38,7 +38,7 @@ class Link:
         self.server.update_settings({h2.settings.SettingCodes.INITIAL_WINDOW_SIZE: window})
         self.payload = b""
         self.written: list[bytes] = []
-        self.engine = Connection(client=True, handler=SimpleNamespace(on_settings=lambda: None))
+        self.engine = Connection(client=True, handler=ConnectionHandler())
         self.engine.start()
         owner = SimpleNamespace(engine=self.engine)
         config = ChannelConfig(max_message_bytes=1 << 20, batch_max_requests=4, batch_max_bytes=20_000)

@@ -111,10 +111,11 @@ class ClientConfig(kinds.Checked):
     if something else encrypts the connections, such as a service mesh. Loopback addresses do not need it."""
 
     rpc_timeout: float = field(default=5.0, metadata=kinds.kind(kinds.seconds(), view="all"))
-    """Seconds that one request to a store may take before it counts as lost. There are two exceptions. A
-    compare_and_swap, or a request over a range of keys such as a scan, may take all the time that its call has left.
-    And if a request to a store has already timed out once in a call, the next request to that store may take nine
-    tenths of the time that the call has left."""
+    """Seconds that one request to a store may take before it counts as lost. The time in which a large request is
+    being sent, or a response is being received, does not count. There are two exceptions. A compare_and_swap, or a
+    request over a range of keys such as a scan, may take all the time that its call has left. And if a request to a
+    store has already timed out once in a call, the next request to that store may take nine tenths of the time that the
+    call has left."""
 
     connect_timeout: float = field(default=3.0, metadata=kinds.kind(kinds.seconds()))
     """Seconds that opening a connection may take, including the TLS handshake."""

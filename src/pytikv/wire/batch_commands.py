@@ -29,6 +29,7 @@ from pytikv.wire.errors import ConnectionLost, RpcError, Status
 from pytikv.wire.http2.frames import ErrorCode, StreamError
 from pytikv.wire.http2.headers import Header
 from pytikv.wire.http2.streams import Stream, StreamSink
+from pytikv.wire.progress import Leeway
 
 BATCH_COMMANDS_PATH: Final = b"/tikvpb.Tikv/BatchCommands"
 
@@ -40,8 +41,8 @@ _ID_ALONE: Final = bytes((envelope.ID_TAG,))
 _is_load_and_time: Final = re.compile(rb"(?:[\x18\x28][\x80-\xff]{0,9}[\x00-\x7f]){1,2}").fullmatch
 """Matches the numbers that a store may append to a response: its load, and the time at which it sent the response."""
 
-Pending = tuple["Future[bytes] | _Posted", int, float]
-"""The future, the slot that its response must have, and the deadline."""
+Pending = tuple["Future[bytes] | _Posted", int, float, Leeway]
+"""The future, the slot that its response must have, the first deadline, and how far progress may move it."""
 
 
 Tell = Callable[[bytes | BaseException], None]
@@ -82,7 +83,6 @@ class BatchStream(StreamSink):
     """One BatchCommands stream. `ClientChannel` creates it, opens the HTTP/2 stream and sets `stream`."""
 
     __slots__ = (
-        "_deframer",
         "_engine",
         "_feedback",
         "_head_seen",
@@ -90,10 +90,12 @@ class BatchStream(StreamSink):
         "_high",
         "_max_bytes",
         "_max_requests",
+        "_moved",
         "_next",
         "_owner",
         "_write",
         "closed",
+        "deframer",
         "pending",
         "posted",
         "queued",
@@ -109,7 +111,7 @@ class BatchStream(StreamSink):
         self._max_requests = config.batch_max_requests
         self._max_bytes = config.batch_max_bytes
         self._feedback = config.on_health_feedback
-        self._deframer = grpc.Deframer(config.max_message_bytes)
+        self.deframer = grpc.Deframer(config.max_message_bytes)
         self._head_seen = False
         # Ids start at 128, so that each is a low byte with the continuation bit and a high part that rarely changes.
         self._next = 128
@@ -118,20 +120,24 @@ class BatchStream(StreamSink):
         self.queued: dict[bytes, tuple[bytes, bytes]] = {}
         """The commands that `flush` will send, each with the bytes before it, by their ids."""
         self.pending: dict[bytes, Pending] = {}
+        self._moved: dict[bytes, float] = {}
+        """The later deadlines that `expire` has given to pending commands."""
         self.posted = 0
         """How many of the pending commands are posted."""
         self.closed = False
 
     # --- sending ----------------------------------------------------------------------------------------------------
 
-    def submit(self, slot: int, request: bytes, future: Future[bytes] | _Posted, deadline: float) -> bytes:
+    def submit(
+        self, slot: int, request: bytes, future: Future[bytes] | _Posted, deadline: float, leeway: Leeway = None
+    ) -> bytes:
         """Queue a command for the next `flush`; return its id."""
         number = self._next
         self._next = number + 1
         if not number & 127:
             self._set_high(number)
         ident = _LOW[number & 127] + self._high
-        self.pending[ident] = future, slot, deadline
+        self.pending[ident] = future, slot, deadline, leeway
         self.queued[ident] = envelope.entry_head(slot, len(request)), request
         return ident
 
@@ -249,19 +255,19 @@ class BatchStream(StreamSink):
         if length > 127:
             length = length & 127 | data[pos] << 7
             pos += 1
-        if pos + length != stop or not is_whole_message(self._engine, self.stream, self._deframer, data):
+        if pos + length != stop or not is_whole_message(self._engine, self.stream, self.deframer, data):
             return None
         return data[pos:stop]
 
-    def expect(self, slot: int, end: bytes, future: Future[bytes], deadline: float) -> bytes:
+    def expect(self, slot: int, end: bytes, future: Future[bytes], deadline: float, leeway: Leeway = None) -> bytes:
         """Let `future` have the response to a command of `send_now`. Return the command's id."""
         ident = end[2:]
-        self.pending[ident] = future, slot, deadline
+        self.pending[ident] = future, slot, deadline, leeway
         return ident
 
     def receive_short(self, data: bytes) -> bool:
         """Process `data` if it is one DATA frame with one whole message, otherwise return False."""
-        if not is_whole_message(self._engine, self.stream, self._deframer, data):
+        if not is_whole_message(self._engine, self.stream, self.deframer, data):
             return False
         self._take(data[14:])
         return True
@@ -269,7 +275,7 @@ class BatchStream(StreamSink):
     def on_data(self, data: bytes, end_stream: bool) -> None:
         """Process a DATA payload of the stream."""
         try:
-            for message in self._deframer.feed(data):
+            for message in self.deframer.feed(data):
                 self._take(message)
         except RpcError as error:
             self._break(error)
@@ -305,7 +311,7 @@ class BatchStream(StreamSink):
         """Process the response's headers, or its trailers, which end the stream."""
         if not self._head_seen:
             self._head_seen = True
-            error = read_head(headers, end_stream, self._deframer)
+            error = read_head(headers, end_stream, self.deframer)
             if error is not None:
                 self._break(error)
                 return
@@ -334,7 +340,7 @@ class BatchStream(StreamSink):
         """Fail every command; those never sent get `not_processed`."""
         self.closed = True
         pending, self.pending = self.pending, {}
-        for ident, (future, _, _) in pending.items():
+        for ident, (future, *_) in pending.items():
             if not future.done():
                 # Each future needs its own exception object, because an exception collects tracebacks.
                 sure = error.not_processed or ident in self.queued
@@ -345,10 +351,18 @@ class BatchStream(StreamSink):
 
     def expire(self, now: float) -> float | None:
         """Fail the commands whose deadline has passed. Return the next deadline, or None if nothing is pending."""
-        for ident, (future, _, deadline) in list(self.pending.items()):
-            if deadline <= now:
-                unsent = self.forget(ident)
-                if not future.done():
-                    text = "no answer within the deadline"
-                    future.set_exception(RpcError(Status.DEADLINE_EXCEEDED, text, not_processed=unsent))
-        return min((deadline for _, _, deadline in self.pending.values()), default=None)
+        earlier, self._moved = self._moved, {}
+        for ident, (future, _, deadline, leeway) in list(self.pending.items()):
+            if deadline > now:
+                continue
+            later = earlier.get(ident, deadline)
+            if later <= now:
+                later = self._owner.progress.moved(deadline, leeway, self.stream.id)
+            if later > now:
+                self._moved[ident] = later
+                continue
+            unsent = self.forget(ident)
+            if not future.done():
+                text = "no answer within the deadline"
+                future.set_exception(RpcError(Status.DEADLINE_EXCEEDED, text, not_processed=unsent))
+        return min((self._moved.get(ident, entry[2]) for ident, entry in self.pending.items()), default=None)

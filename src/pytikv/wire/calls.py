@@ -21,9 +21,10 @@ from pytikv.rt.interface import Future, Runtime, Transport, wake
 from pytikv.wire import grpc
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.http2.connection import Connection
-from pytikv.wire.http2.frames import MAX_WINDOW, ErrorCode, StreamError
+from pytikv.wire.http2.frames import LARGE_UPDATE, MAX_WINDOW, ErrorCode, StreamError
 from pytikv.wire.http2.headers import Header
 from pytikv.wire.http2.streams import NO_SINK, State, Stream, StreamSink
+from pytikv.wire.progress import Leeway, Progress
 
 _UPDATE_HEAD: Final = b"\x00\x00\x04\x08\x00"
 """The length, type and flags of a WINDOW_UPDATE frame."""
@@ -48,6 +49,7 @@ class CallOwner(Protocol):
 
     rt: Runtime
     engine: Connection
+    progress: Progress
     transport: Transport | None
 
     def data_received(self, data: bytes) -> None:
@@ -85,7 +87,7 @@ def without_window_updates(engine: Connection, stream: Stream, data: bytes) -> b
     """If `data` is one DATA frame between window updates of `stream` and of the connection, return only that frame.
 
     The updates are then applied here. TiKV sends them with nearly every response, which would otherwise take the long
-    way through the engine.
+    way through the engine. A large update takes that way, to be recorded as progress.
     """
     size = len(data) - 2 * _UPDATE_SIZE - 9
     if size < 0 or engine.rest or engine.block_stream or engine.queued_bytes:
@@ -94,7 +96,7 @@ def without_window_updates(engine: Connection, stream: Stream, data: bytes) -> b
     last, connection_id, for_connection = _UPDATE.unpack_from(data, -_UPDATE_SIZE)
     if (
         (first, stream_id, middle, last, connection_id) != (_UPDATE_HEAD, stream.id, size << 8, _UPDATE_HEAD, 0)
-        or not 0 < for_stream <= MAX_WINDOW - max(0, stream.send_window)
+        or not 0 < for_stream < LARGE_UPDATE <= MAX_WINDOW - stream.send_window
         or not 0 < for_connection <= MAX_WINDOW - engine.send_window
     ):
         return data
@@ -247,12 +249,18 @@ class Call(StreamSink):
 class UnaryCall(Call):
     """One request, one response. `future` gets the serialized response or an RpcError."""
 
-    __slots__ = ("_answer", "future")
+    __slots__ = ("_answer", "_first_deadline", "future", "leeway")
 
-    def __init__(self, owner: CallOwner, deadline: float | None, max_message_bytes: int) -> None:
+    def __init__(self, owner: CallOwner, deadline: float, max_message_bytes: int, leeway: Leeway = None) -> None:
         super().__init__(owner, deadline, max_message_bytes)
+        self._first_deadline = deadline
+        self.leeway = leeway
         self.future: Future[bytes] = owner.rt.create_future()
         self._answer: bytes | None = None
+
+    def moved_deadline(self) -> float:
+        """Return the deadline after the progress so far."""
+        return self.owner.progress.moved(self._first_deadline, self.leeway, self.stream.id if self.stream else 0)
 
     def _messages(self, messages: list[bytes], size: int) -> None:
         for message in messages:

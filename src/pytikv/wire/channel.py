@@ -24,6 +24,7 @@ from pytikv.wire.calls import ClientStream, UnaryCall, without_window_updates
 from pytikv.wire.client_connection import ClientConnection
 from pytikv.wire.config import ChannelConfig
 from pytikv.wire.errors import ConnectionLost, RpcError, Status
+from pytikv.wire.progress import Leeway
 from pytikv.wire.request_headers import Metadata
 
 __all__ = ["ChannelConfig", "ClientChannel", "Metadata"]
@@ -36,12 +37,13 @@ _SENT_TOGETHER: Final = 32
 class ClientChannel(ClientConnection):
     """A gRPC channel to one address. All methods must run in the event loop that called `connect`."""
 
-    async def batch(self, slot: int, request: bytes, deadline: float) -> bytes:
+    async def batch(self, slot: int, request: bytes, deadline: float, leeway: Leeway = None) -> bytes:
         """Send one command over BatchCommands and return the serialized response.
 
         `slot` is the field number in the `oneof` of BatchCommandsRequest, `request` the serialized command. Raises
         RpcError: DEADLINE_EXCEEDED at `deadline`, UNIMPLEMENTED (not processed) if the server does not know the
-        command. If the caller is cancelled, the server may still execute the command.
+        command. If the caller is cancelled, the server may still execute the command. With `leeway`, the progress of
+        transfers moves the deadline (`wire.progress`).
         """
         batch = self._batch
         if batch is None or batch.closed:
@@ -65,18 +67,18 @@ class ClientChannel(ClientConnection):
             answer = batch.answer_in(data, *sent)
             if answer is not None:
                 return answer
-            ident, future = self._look_further(batch, slot, sent[0], data, deadline)
+            ident, future = self._look_further(batch, slot, sent[0], data, deadline, leeway)
         else:
             self.check_room()
             future = self.rt.create_future()
-            ident = batch.submit(slot, request, future, deadline)
+            ident = batch.submit(slot, request, future, deadline, leeway)
             if not self._exclusive and len(batch.queued) >= _SENT_TOGETHER:
                 self._flush_turn()
             elif not self._flush_queued:
                 self._flush_soon()
         try:
             if self._exclusive:
-                return await self._wait(future, deadline)
+                return await self._wait(future, deadline, leeway, batch)
             if deadline < self._timer.when:
                 self._arm(deadline)
             return await future
@@ -94,14 +96,14 @@ class ClientChannel(ClientConnection):
             raise
 
     def _look_further(
-        self, batch: BatchStream, slot: int, end: bytes, data: bytes, deadline: float
+        self, batch: BatchStream, slot: int, end: bytes, data: bytes, deadline: float, leeway: Leeway
     ) -> tuple[bytes, Future[bytes]]:
         """Return the id of a command of `send_now`, and a future for its response. `data`: what was received first."""
         # The connection may have ended before anybody expected the response.
         if self._error is not None:
             raise ConnectionLost(self._error.details)
         future: Future[bytes] = self.rt.create_future()
-        ident = batch.expect(slot, end, future, deadline)
+        ident = batch.expect(slot, end, future, deadline, leeway)
         if data:
             self.data_received(data)
         return ident, future
@@ -143,10 +145,11 @@ class ClientChannel(ClientConnection):
         deadline: float,
         metadata: Metadata = (),
         max_bytes: int | None = None,
+        leeway: Leeway = None,
     ) -> bytes:
         """Make a unary call and return the serialized response. Raises RpcError. Cancelling resets the stream.
 
-        `max_bytes` lowers `max_message_bytes` for this response.
+        `max_bytes` lowers `max_message_bytes` for this response. `leeway` is as in `batch`.
         """
         self.rt.check_loop()
         self._check_usable()
@@ -155,8 +158,9 @@ class ClientChannel(ClientConnection):
         if deadline <= now:
             raise RpcError(Status.DEADLINE_EXCEEDED, "no time left to send the request", not_processed=True)
         most = self.config.max_message_bytes
-        call = UnaryCall(self, deadline, most if max_bytes is None else min(most, max_bytes))
-        block = self._headers.encode(path, metadata, deadline - now)
+        call = UnaryCall(self, deadline, most if max_bytes is None else min(most, max_bytes), leeway)
+        # The server's own timer does not stop during a transfer, so it gets the latest deadline.
+        block = self._headers.encode(path, metadata, (deadline if leeway is None else leeway[1]) - now)
         data = grpc.message_frame(request)
         self._calls[call] = None
         if self.engine.can_open():
@@ -177,7 +181,7 @@ class ClientChannel(ClientConnection):
     async def _answer(self, call: UnaryCall, began: float, deadline: float) -> bytes:
         try:
             if self._exclusive:
-                return await self._wait(call.future, deadline)
+                return await self._wait(call.future, deadline, call.leeway, call)
             if deadline < self._timer.when:
                 self._arm(deadline)
             return await call.future
@@ -230,23 +234,29 @@ class ClientChannel(ClientConnection):
         self._batch = batch
         return batch
 
-    async def _wait(self, future: Future[bytes], deadline: float) -> bytes:
+    async def _wait(
+        self, future: Future[bytes], deadline: float, leeway: Leeway, sink: BatchStream | UnaryCall
+    ) -> bytes:
         """Wait on an exclusive runtime, and look after the connection meanwhile."""
-        rt, transport = self.rt, self.transport
+        rt, until = self.rt, deadline
         if self._is_doubtful:
             look = self._keepalive.resume(rt.now())
         elif deadline - self.used_at <= self.config.keepalive:
-            return await rt.wait(future, deadline, transport)
+            look = math.inf
         else:
             look = self._keepalive.restart(rt.now())
-        while look < deadline:
+        while True:
             try:
-                return await rt.wait(future, look, transport)
+                return await rt.wait(future, look if look < until else until, self.transport)
             except TimeoutError:
                 pass_interrupt()
-                if not future.done():
+                if look >= until:
+                    later = self.progress.moved(deadline, leeway, sink.stream.id if sink.stream else 0)
+                    if later <= until:
+                        raise
+                    until = later
+                elif not future.done():
                     look = self._check_alive(rt.now())
-        return await rt.wait(future, deadline, transport)
 
     def _doubt(self) -> None:
         """Note on an exclusive runtime that a call got no response."""

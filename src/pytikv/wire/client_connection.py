@@ -32,6 +32,7 @@ from pytikv.wire.errors import ConnectFailed, ConnectionLost, RpcError, Status
 from pytikv.wire.http2.connection import Connection, ConnectionHandler
 from pytikv.wire.http2.frames import ErrorCode, ProtocolError
 from pytikv.wire.http2.streams import Stream, StreamSink
+from pytikv.wire.progress import Progress
 from pytikv.wire.request_headers import Metadata, RequestHeaders
 
 _PONG_MARK: Final = b"pytikv\x00\x01"
@@ -50,6 +51,7 @@ class ClientConnection(ConnectionHandler):
         self.config = config or ChannelConfig()
         self.engine = Connection(client=True, handler=self, config=self.config.http2)
         self.transport: Transport | None = None
+        self.progress = Progress()
         self.goaway: tuple[int, str] | None = None
         self.usable = False
         """Whether new calls may start."""
@@ -308,7 +310,10 @@ class ClientConnection(ConnectionHandler):
                     self._keepalive.heard = self.rt.now()
                     self._is_doubtful = False
                 return
-        self._keepalive.heard = now = self.rt.now()
+        now = self.rt.now()
+        if self.engine.rest or (self._batch is not None and self._batch.deframer.buffered):
+            self.progress.note_receiving(self._keepalive.heard, now)
+        self._keepalive.heard = now
         self._is_doubtful = False
         self._receiving = True
         try:
@@ -395,6 +400,11 @@ class ClientConnection(ConnectionHandler):
         for call, _, _ in waiting:
             call.fail(ConnectionLost(text, not_processed=True))
 
+    def on_large_update(self, stream: Stream, increment: int) -> None:
+        """Record the progress of sending."""
+        unread = self.engine.peer_stream_window - stream.send_window + stream.queued_bytes
+        self.progress.note_update(self._keepalive.heard, stream.id, increment, unread)
+
     def on_settings(self) -> None:
         """Start waiting calls: the server may allow more streams now."""
         wake(self._greeted)
@@ -421,6 +431,8 @@ class ClientConnection(ConnectionHandler):
         following = [batch.expire(now) for batch in (self._batch, *self._retired) if batch is not None]
         self._end_retired()
         for call in list(self._calls):
+            if isinstance(call, UnaryCall) and call.deadline is not None and call.deadline <= now:
+                call.deadline = call.moved_deadline()
             if call.deadline is not None and call.deadline <= now:
                 text = f"{self.address}: no answer within the deadline"
                 call.fail(RpcError(Status.DEADLINE_EXCEEDED, text, not_processed=call.stream is None))

@@ -55,6 +55,7 @@ from pytikv.observe.telemetry import CallRecord, current_record, status_of
 from pytikv.wire.batch_commands import Tell
 from pytikv.wire.channel import ClientChannel, Metadata
 from pytikv.wire.errors import ConnectionLost, MessageTooLarge, RpcError, Status
+from pytikv.wire.progress import Leeway
 from pytikv.wire.ways import split_way
 
 _STORE_SERVICE: Final = b"/tikvpb.Tikv/"
@@ -98,7 +99,9 @@ class MiddlewareChannel:
         self._now = pool.now
         self._guard = guard
         self._outer = outer
-        self.batch: Callable[[int, bytes, float], Coroutine[Any, Any, bytes]] = self._intercept if outer else self._send
+        self.batch: Callable[[int, bytes, float, Leeway], Coroutine[Any, Any, bytes]] = (
+            self._intercept if outer else self._send
+        )
         """Sends one command over the BatchCommands stream, and returns the serialized response."""
 
     def post(self, slot: int, request: bytes, deadline: float, tell: Tell) -> bool:
@@ -106,18 +109,26 @@ class MiddlewareChannel:
         return False
 
     def unary(
-        self, path: bytes, request: bytes, *, deadline: float, metadata: Metadata = (), max_bytes: int | None = None
+        self,
+        path: bytes,
+        request: bytes,
+        *,
+        deadline: float,
+        metadata: Metadata = (),
+        max_bytes: int | None = None,
+        leeway: Leeway = None,
     ) -> Coroutine[Any, Any, bytes]:
         """Call a unary method, and return the serialized response."""
         if self._outer and path.startswith(_STORE_SERVICE):
-            return self._intercept(0, request, deadline, path, metadata, max_bytes)
-        return self._send(0, request, deadline, path, metadata, max_bytes)
+            return self._intercept(0, request, deadline, leeway, path, metadata, max_bytes)
+        return self._send(0, request, deadline, leeway, path, metadata, max_bytes)
 
     async def _send(
         self,
         slot: int,
         request: bytes,
         deadline: float,
+        leeway: Leeway = None,
         path: bytes = b"",
         metadata: Metadata = (),
         max_bytes: int | None = None,
@@ -140,9 +151,11 @@ class MiddlewareChannel:
             try:
                 channel = await self._channel(self._way, deadline)
                 if slot:
-                    data = await channel.batch(slot, request, deadline)
+                    data = await channel.batch(slot, request, deadline, leeway)
                 else:
-                    data = await channel.unary(path, request, deadline=deadline, metadata=metadata, max_bytes=max_bytes)
+                    data = await channel.unary(
+                        path, request, deadline=deadline, metadata=metadata, max_bytes=max_bytes, leeway=leeway
+                    )
             except BaseException as error:
                 ended = now()
                 if guard is not None:
@@ -215,6 +228,7 @@ class MiddlewareChannel:
         slot: int,
         request: bytes,
         deadline: float,
+        leeway: Leeway = None,
         path: bytes = b"",
         metadata: Metadata = (),
         max_bytes: int | None = None,
@@ -224,7 +238,7 @@ class MiddlewareChannel:
 
         async def send(rpc: RpcInfo) -> bytes:
             try:
-                data = await self._send(slot, rpc.request, deadline, path, metadata, max_bytes)
+                data = await self._send(slot, rpc.request, deadline, leeway, path, metadata, max_bytes)
             except BaseException as error:
                 met.append(error)
                 raise

@@ -23,6 +23,7 @@ from pytikv.rt.shared import SharedFuture, settle_with
 from pytikv.rt.tracebacks import to_keep, to_raise
 from pytikv.wire.channel import ClientChannel, Metadata
 from pytikv.wire.errors import RpcError, Status
+from pytikv.wire.progress import Leeway
 
 _LINGER_S: Final = 1.5  # longer than the period of a quick heartbeat
 _MARGIN_S: Final = 0.1
@@ -62,21 +63,30 @@ class SideChannel:
         self._connect_timeout_s = connect_timeout_s
         self._connection: _Connection | None = None
 
-    async def batch(self, slot: int, request: bytes, deadline: float) -> bytes:
+    async def batch(self, slot: int, request: bytes, deadline: float, leeway: Leeway = None) -> bytes:
         """See `ClientChannel.batch`. Also raises the errors of `ConnectionPool.channel`."""
-        return await self._relay(lambda channel: channel.batch(slot, request, deadline), deadline)
+        return await self._relay(lambda channel: channel.batch(slot, request, deadline, leeway), deadline, leeway)
 
     async def unary(
-        self, path: bytes, request: bytes, *, deadline: float, metadata: Metadata = (), max_bytes: int | None = None
+        self,
+        path: bytes,
+        request: bytes,
+        *,
+        deadline: float,
+        metadata: Metadata = (),
+        max_bytes: int | None = None,
+        leeway: Leeway = None,
     ) -> bytes:
         """See `ClientChannel.unary`. Also raises the errors of `ConnectionPool.channel`."""
 
         def send(channel: ClientChannel) -> Awaitable[bytes]:
-            return channel.unary(path, request, deadline=deadline, metadata=metadata, max_bytes=max_bytes)
+            return channel.unary(
+                path, request, deadline=deadline, metadata=metadata, max_bytes=max_bytes, leeway=leeway
+            )
 
-        return await self._relay(send, deadline)
+        return await self._relay(send, deadline, leeway)
 
-    async def _relay(self, send: _Send, deadline: float) -> bytes:
+    async def _relay(self, send: _Send, deadline: float, leeway: Leeway) -> bytes:
         """Let a background task send a request, and wait for its response."""
         if self._tokens is not None:
             await self._tokens.ready(deadline)
@@ -85,7 +95,7 @@ class SideChannel:
         try:
             # The margin lets the task report its own timeout, which says whether the request was sent.
             with ignore_timeout():
-                return await self._rt.wait(response, deadline + _MARGIN_S)
+                return await self._rt.wait(response, (deadline if leeway is None else leeway[1]) + _MARGIN_S)
         finally:
             task.cancel()
         raise RpcError(Status.DEADLINE_EXCEEDED, f"{self._address.name}: no answer within the deadline")

@@ -1,6 +1,7 @@
 """How long one attempt of a request may take. No I/O.
 
-Most requests first get `rpc_timeout`, so that a call soon leaves a frozen store. These get the time of their call:
+Most requests first get `rpc_timeout`, so that a call soon leaves a frozen store. The time of transfers is
+added to that (`wire.progress`). These get the time of their call:
 
 * A request whose work grows with a range of keys, because it is often slow on a healthy store. The sender ends the
   request earlier if the region gets another leader, and keepalive pings do so if the store is frozen.

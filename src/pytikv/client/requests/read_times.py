@@ -80,7 +80,7 @@ class ReadTimes:
             with contextlib.suppress(TikvError, RpcError):
                 channel = await self._pool.channel(route.store.way, deadline)
                 began = self._rt.now()
-                await channel.batch(request.rpc.slot, context + request.body, deadline)
+                await channel.batch(request.rpc.slot, context + request.body, deadline, None)
                 took_s = self._rt.now() - began
         finally:
             now = route.store.pace.copied_at = self._rt.now()

@@ -156,6 +156,7 @@ class RemoteView:
         extra: Extra = ...,
         *,
         is_scan: bool = ...,
+        end: float = ...,
     ) -> T | Call: ...
     async def _send[T](
         self,
@@ -167,12 +168,13 @@ class RemoteView:
         *,
         at_leader: bool = True,
         is_scan: bool = False,
+        end: float = 0.0,
     ) -> T | Call:
         """Send a command, and return what `read` makes of the response. Raises the TikvError that ends the call.
 
         `to` is the command's only key, or a region from `_fast_region`. Several keys may have to be divided after a
         failure, so then the result is a `Call`, with which the caller sends the same request through the sender.
-        `at_leader`: whether to ask the leader first.
+        `at_leader`: whether to ask the leader first. `end`: the deadline of a call that has begun earlier.
         """
         now = self._now()
         region: CachedRegion | None = None
@@ -186,17 +188,19 @@ class RemoteView:
             if self._ambient() is None:
                 contexts = self._scan_contexts if is_scan else self._contexts
                 deadline = now + contexts.usual_s
+                end = end or now + self.config.timeout
                 context = route.contexts.get(contexts.key) if extra is NO_EXTRA else None
                 if context is None:
                     context = contexts.kept(region.meta, route, extra.fields)
             else:
-                context, deadline = self._ambient_context(region, now, extra, is_scan)
+                end = end_of_call(now, self.config)
+                context, deadline = self._ambient_context(region, now, end, extra, is_scan)
             if context:
                 result: RpcResult
                 way = route.store.way
                 try:
                     channel = await self._channel(way, deadline)
-                    result = await channel.batch(rpc.slot, context + body, deadline)
+                    result = await channel.batch(rpc.slot, context + body, deadline, (now, end))
                 except (RpcError, ConnectionFailed) as error:
                     result = to_keep(error)
                 except StillQueued:
@@ -225,14 +229,14 @@ class RemoteView:
                 raise
             return self._call(began, FailedAttempt(region, (route.peer, patience.error()), 0.0, patience.way))
 
-    def _ambient_context(self, region: CachedRegion, now: float, extra: Extra, is_scan: bool) -> tuple[bytes, float]:
-        """Return the context and the deadline of a call with ambient settings.
+    def _ambient_context(
+        self, region: CachedRegion, now: float, end: float, extra: Extra, is_scan: bool
+    ) -> tuple[bytes, float]:
+        """Return the context and the attempt's deadline for a call with ambient settings, which ends at `end`.
 
         The context is empty if the call has no time left or a user token.
         """
-        deadline = end_of_call(now, self.config)
-        if not is_scan:
-            deadline = min(deadline, now + self.config.rpc_timeout)
+        deadline = end if is_scan else min(end, now + self.config.rpc_timeout)
         whose = current_context()
         if deadline <= now or (whose is not None and whose.user_token is not None):
             return b"", deadline

@@ -48,6 +48,7 @@ from pytikv.rt.tracebacks import to_keep
 from pytikv.settings.client_config import ClientConfig, ReplicaRead
 from pytikv.wire.batch_commands import Tell
 from pytikv.wire.errors import RpcError, Status
+from pytikv.wire.progress import Leeway
 
 __all__ = ["Call", "RegionStale", "RequestSender"]
 
@@ -228,7 +229,7 @@ class RequestSender(FailureHandler):
                     answer = await self._ask_aside(request, way, data, deadline)
                 elif rpc.slot and not call.needs_own_stream:
                     channel = await self._pool.channel(way, deadline)
-                    answer = await channel.batch(rpc.slot, data, deadline)
+                    answer = await channel.batch(rpc.slot, data, deadline, (now, call.backoffer.deadline))
                 else:
                     # TiKV forwards this RPC only within BatchCommands. A forwarder would run the unary call itself.
                     channel = await self._pool.channel(store.address if rpc is RAW_COPROCESSOR else way, deadline)
@@ -303,7 +304,7 @@ class RequestSender(FailureHandler):
         channel = await self._pool.side_channel(way, deadline)
         if request.call.needs_own_stream:
             return await _unary(channel, request, data, deadline)
-        return await channel.batch(request.rpc.slot, data, deadline)
+        return await channel.batch(request.rpc.slot, data, deadline, _leeway(request))
 
     async def _ask_alone(self, request: Request, way: str, data: bytes, deadline: float) -> bytes:
         # This variable keeps the owner alive until the channel is closed.
@@ -459,10 +460,19 @@ class Patience:
         )
 
 
+def _leeway(request: Request) -> Leeway:
+    return request.sent_at, request.call.backoffer.deadline
+
+
 def _unary(
     channel: AnyChannel | SideChannel, request: Request, data: bytes, deadline: float
 ) -> Coroutine[Any, Any, bytes]:
     call = request.call
     return channel.unary(
-        request.rpc.path, data, deadline=deadline, metadata=call.metadata, max_bytes=call.max_response_bytes
+        request.rpc.path,
+        data,
+        deadline=deadline,
+        metadata=call.metadata,
+        max_bytes=call.max_response_bytes,
+        leeway=_leeway(request),
     )

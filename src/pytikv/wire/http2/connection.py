@@ -83,6 +83,9 @@ class ConnectionHandler:
     def on_pong(self, opaque: bytes) -> None:
         """The peer acknowledged a `ping`."""
 
+    def on_large_update(self, stream: Stream, increment: int) -> None:
+        """The peer has read much of a stream. Its window has not grown yet."""
+
     def on_settings(self) -> None:
         """The peer's SETTINGS arrived. `max_streams` may have changed."""
 
@@ -539,6 +542,8 @@ class Connection:
         elif stream.send_window + increment > frames.MAX_WINDOW:
             self._stream_error(stream_id, ErrorCode.FLOW_CONTROL_ERROR, "the stream's window overflows")
         else:
+            if increment >= frames.LARGE_UPDATE:
+                self.handler.on_large_update(stream, increment)
             stream.send_window += increment
             if stream.queue:
                 self._pump(stream)

@@ -17,6 +17,8 @@ PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 DEFAULT_MAX_FRAME_SIZE: Final = 16_384
 LARGEST_MAX_FRAME_SIZE: Final = (1 << 24) - 1
 DEFAULT_WINDOW: Final = 65_535
+LARGE_UPDATE: Final = 1 << 14
+"""A window update from this size on shows the progress of a transfer. Smaller ones come with most responses."""
 MAX_WINDOW: Final = (1 << 31) - 1
 MAX_STREAM_ID: Final = (1 << 31) - 1
 

@@ -216,7 +216,7 @@ class RemoteTxn(RemoteView):
         extra = NO_EXTRA if context is DEFAULT_CONTEXT else self._extra(context)
         body = request.SerializeToString()
         if rpc.slot in _FAST_WRITES and extra.is_kept and self._is_usual(call):
-            answer = await self._send(rpc, region, body, rpc.read, extra)
+            answer = await self._send(rpc, region, body, rpc.read, extra, end=call.backoffer.deadline)
             if not isinstance(answer, Call):
                 return answer
             call.handed_over = answer.handed_over
