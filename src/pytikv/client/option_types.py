@@ -93,7 +93,7 @@ class ConnectOptions(TypedDict, total=False):
     tracing: bool
     slow_log: float | None
     gc_interval: float | None
-    gc_life_time: float
+    gc_life_time: float | None
     forwarding: bool
     addresses: Mapping[str, str] | Sequence[tuple[str, str]] | str
     isolation: DefaultIsolation

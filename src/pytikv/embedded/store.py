@@ -16,7 +16,7 @@ share a `Combiner`. With `sync=off`, and in memory, there is no wait. If the dea
 outcome is UNDETERMINED: the write is visible, but a crash of the machine may undo it.
 
 *Cleaning*: expired raw values, and in API v2 replaced versions, are removed in the background after writes
-(`server.storage.raw_cleaning`). Versions of transactions are only removed by `gc`.
+(`server.storage.raw_cleaning`). Commits remove the old versions of transactions (`collector`).
 
 *Watching*: `feeds` has the streams of changes.
 
@@ -35,6 +35,7 @@ from pytikv._support.interrupts import pass_interrupt
 from pytikv.calls.current import end_of_call
 from pytikv.codec import api
 from pytikv.codec.api import KeyCodec
+from pytikv.embedded.collector import Collector
 from pytikv.errors import ClientClosed, ConfigError, DeadlineExceeded, Outcome, StorageError
 from pytikv.introspection.memory import keep_for_ever
 from pytikv.observe.state import ClusterStats
@@ -86,6 +87,7 @@ class EmbeddedStore:
         self.api_version = version
         # A snapshot of an embedded store at a given time is exact to the millisecond.
         self.pd = PdServer(EngineMeta(engine), PdConfig(tso_step_ms=1), time=time, getrandbits=bits)
+        self.collector = Collector(EngineMeta(engine), self.pd)
         self.pd.oracle.save_bound()
         # A store in memory takes no timestamp before its first use, so that a test can still set a date in the past.
         causal_ts = CausalTs(self.pd.get_ts, _TIMESTAMPS_PER_BATCH, is_lazy=not engine.path)
@@ -366,6 +368,8 @@ async def open_embedded(rt: Runtime, target: Target, config: ClientConfig, *, is
         version = 2 if store.api_version is ApiVersion.V2 else 1
         config = check_config(config.replace(api_version=version, ttl=store.api_version.has_ttl))
         keyspace_id = await rt.run_blocking(store.keyspace_id, config.keyspace)
+        if config.gc_life_time is not None:
+            await rt.run_blocking(store.collector.set_life_time, config.keyspace, config.gc_life_time)
         v1 = api.raw_v1() if is_raw else api.txn_v1()
         codec = api.v2(keyspace_id, is_raw=is_raw) if version == 2 else v1
     except BaseException:

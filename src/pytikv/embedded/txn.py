@@ -41,7 +41,7 @@ from pytikv.client.connections.rpcs import KV_BATCH_GET, KV_GET, KV_PESSIMISTIC_
 from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.call import Call
 from pytikv.client.txn.backend.interface import DEFAULT_CONTEXT, GcBarrier, GcState, RequestContext, TxnBackend
-from pytikv.client.txn.backend.shared_state import Shared, new_shared
+from pytikv.client.txn.backend.shared_state import SET_LIFE_TIME, SPARE, Shared, new_shared
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.serializable.check import ReadCheck
@@ -78,7 +78,8 @@ from pytikv.types import MAX_TIMESTAMP, Consistency, KeyRange, Timestamp
 #
 # * *Time* comes from PD's oracle in the process. The oracle saves its limit about every 1.5 s of use, in another
 #   thread.
-# * *Garbage*: raising the GC safe point removes the versions below it at once, in another thread.
+# * *Garbage*: raising the GC safe point removes the versions below it at once, in another thread. The store's own
+#   collection (`collector`) removes them in steps instead.
 
 _TXN_KEYS: Final = 8
 """A transaction takes at least as long as work on so many keys."""
@@ -203,6 +204,7 @@ class EmbeddedTxn(EmbeddedPd):
         super().__init__(rt, opened)
         self.shared = shared
         self._commands = commands
+        self._collector = opened.store.collector
         self._rules = RetryRules.of(self.config.retry, None)
 
     def with_config(self, config: ClientConfig) -> EmbeddedTxn:
@@ -236,6 +238,9 @@ class EmbeddedTxn(EmbeddedPd):
         self._check_process()
         now = self.rt.now()
         deadline = end_of_call(now, self.config)
+        if start_ts >= self._collector.due_ts:
+            await self._collector.collect(self, self._store.txn, len(writes), deadline)
+            now = self.rt.now()
         is_alive = now < deadline and start_ts >= self._pd.gc_states.txn_safe_point
         if not is_alive or not may_be_direct(writes, options, now - begun_s):
             return None
@@ -444,6 +449,8 @@ class EmbeddedTxn(EmbeddedPd):
             fill_context(request, context)
         if rpc is SPLIT_REGION:
             return kvrpcpb.SplitRegionResponse()
+        if name in _WRITES and self._pd.oracle.last >= self._collector.due_ts:
+            await self._collector.collect(self, self._store.txn, int(key_count(name, request)), deadline)
         if self._turn < 0:
             await self._end_turn()
         try:
@@ -497,6 +504,8 @@ def txn_backend(rt: Runtime, opened: Opened) -> EmbeddedTxn:
     backend.shared[Visibility] = OwnVisibility(backend, opened.store.pd)
     backend.shared[DirectCommit] = EmbeddedTxn.commit_directly
     backend.shared[OWN_STORE] = opened.store
+    backend.shared[SPARE] = opened.store.collector.readers.add
+    backend.shared[SET_LIFE_TIME] = opened.store.collector.set_life_time
     return backend
 
 
@@ -505,6 +514,7 @@ def txn_backend(rt: Runtime, opened: Opened) -> EmbeddedTxn:
 
 # Commands that read a whole range.
 _WALKS: Final = frozenset({"KvScanLock", "KvDeleteRange", "UnsafeDestroyRange", "MvccGetByStartTs"})
+_WRITES: Final = frozenset({"KvPrewrite", "KvFlush"})
 _ALWAYS_DURABLE: Final = frozenset({"KvCommit", "KvDeleteRange", "UnsafeDestroyRange"})
 
 
@@ -542,7 +552,7 @@ def fill_context(request: Any, context: RequestContext) -> None:
 
 def key_count(name: str, request: Any) -> float:
     """Return the number of keys that a command works on. Infinite if it reads a whole range."""
-    if name in ("KvPrewrite", "KvFlush"):
+    if name in _WRITES:
         return len(request.mutations)
     if name == "KvScan":
         return int(request.limit)

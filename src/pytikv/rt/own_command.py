@@ -1,9 +1,12 @@
-"""Starting pytikv's command line in a new process."""
+"""Starting pytikv's command line in a new process, and knowing whether this process runs it."""
 
 from __future__ import annotations
 
 import os
 import sys
+
+running_commands: list[None] = []
+"""Not empty while this process runs one of pytikv's commands. A command leaves an embedded store's history alone."""
 
 
 def own_command(module: str = "pytikv") -> tuple[str, ...]:

@@ -289,10 +289,12 @@ class ClientConfig(kinds.Checked):
     gc_interval: float | None = field(default=None, metadata=kinds.kind(kinds.seconds(1.0)))
     """Seconds between garbage collections that the client runs in the background. It is enough to set this option in
     one client of each cluster. Raw data needs garbage collection only with API v2. With None, the client collects only
-    when `gc` is called."""
+    when `gc` is called. An embedded store collects by itself."""
 
-    gc_life_time: float = field(default=600.0, metadata=kinds.kind(kinds.seconds(1.0, 315_360_000.0)))
-    """Seconds for which the garbage collections of `gc_interval` keep old versions readable."""
+    gc_life_time: float | None = field(default=None, metadata=kinds.kind(kinds.seconds(1.0, 315_360_000.0)))
+    """Seconds for which old versions stay readable. It applies to the garbage collections of `gc_interval`, where None
+    means 600. A barrier protects a longer life time from the collections of other clients. An embedded store also
+    remembers the value for its own collection, whose default is a day."""
 
     forwarding: bool = field(default=False, metadata=kinds.kind(kinds.boolean))
     """Whether the client sends requests through another server if it cannot reach a server directly. If a store is

@@ -18,6 +18,7 @@ from pytikv.client.pages import Pages, ScanSpec
 from pytikv.client.scans import AsyncScans
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.backend.shared_state import SPARE
 from pytikv.client.txn.options import ReadOptions
 from pytikv.client.txn.reads.read_only import ReadOnly
 from pytikv.errors import InvalidArgument, UnsupportedByServer
@@ -34,7 +35,17 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
     future. If another transaction's lock prevents a read, the read waits, and raises KeyLocked at its timeout.
     """
 
-    __slots__ = ("_backend", "_begun_s", "_connection", "_last_ts", "_loads", "_options", "_reader", "_ts")
+    __slots__ = (
+        "__weakref__",
+        "_backend",
+        "_begun_s",
+        "_connection",
+        "_last_ts",
+        "_loads",
+        "_options",
+        "_reader",
+        "_ts",
+    )
     _is_observed = False
     """Whether calls are recorded (`client.txn.observed`)."""
     _connection: object
@@ -49,6 +60,11 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
         self._options = options
         self._reader: engine.SnapshotReader | None = None
         self._loads: SharedLoads | None = None
+        if ts is not None and (spare := backend.shared.get(SPARE)) is not None:
+            spare(self)
+
+    def _needed_ts(self) -> int | None:
+        return self._ts
 
     def __repr__(self) -> str:
         return f"<AsyncSnapshot ts={self._known_ts()}>"
@@ -103,6 +119,9 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
             refuse_unix_time(ts, self._backend.rt.time())
             await self._backend.validate_read_ts(ts, deadline)
         reader = engine.SnapshotReader(self._backend, ts, self._options)
+        # A scan refers only to the reader, and can outlive the snapshot.
+        if (spare := self._backend.shared.get(SPARE)) is not None:
+            spare(reader)
         if self._ts is not None or self._options.isolation != "RC":
             self._reader = reader
         return reader

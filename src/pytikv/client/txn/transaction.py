@@ -45,6 +45,7 @@ from pytikv.client.pages import Pages, ScanSpec
 from pytikv.client.scans import AsyncScans
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.backend.shared_state import SPARE
 from pytikv.client.txn.operations.range_deletes import delete_scanned
 from pytikv.client.txn.operations.reads import TransactionReads, TransactionScan
 from pytikv.client.txn.operations.writes import Disarmed, DropGuard, Retry, TransactionWrites
@@ -158,6 +159,8 @@ class AsyncTransaction(AsyncScans, HasNoSet):
             if retry is not None and retry.locks_first:
                 await self._lock_first(retry, ts)
             self._drop_guard = DropGuard(ts, writes)
+            if (spare := backend.shared.get(SPARE)) is not None:
+                spare(self)
             if current_block():
                 self._begin_inside(surrounding_transactions())
             if options.isolation == "serializable":
@@ -173,6 +176,12 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         finally:
             self._lifecycle.leave()
         return self
+
+    def _needed_ts(self) -> int | None:
+        """See `Reader`. A variable often outlives its `with` block, so an ended transaction must need nothing."""
+        if self._lifecycle.state not in (NEW, OPEN):
+            return None
+        return min(self.start_ts, self.id)
 
     async def _lock_first(self, retry: Retry, now_ts: Timestamp) -> None:
         """Take the retry locks of this attempt, and choose a read timestamp that is newer than those locks."""

@@ -12,6 +12,7 @@ from pytikv.client.txn.admin.deletion_notes import notes_due_after
 from pytikv.client.txn.admin.locks import scan_page
 from pytikv.client.txn.backend.interface import WATCHES, TxnBackend, shared_service
 from pytikv.client.txn.backend.key_errors import user_key
+from pytikv.client.txn.backend.shared_state import SPARE
 from pytikv.client.txn.gc.barrier_names import stored_name
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.options import ReadOptions
@@ -48,7 +49,10 @@ def new_watch(
     stores, running = backend.watched_stores(any_version=any_version), backend.shared.setdefault(WATCHES, {})
     lookout = shared_service(backend, Lookout, lambda _: Lookout(backend.rt))
     begin = partial(start_feed, backend.rt, plan, stores, _History(backend), running, lookout)
-    return AsyncWatch(connection, plan, begin)
+    watch: AsyncWatch[Change] = AsyncWatch(connection, plan, begin)
+    if (spare := backend.shared.get(SPARE)) is not None:
+        spare(watch)
+    return watch
 
 
 class _History:

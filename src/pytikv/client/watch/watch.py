@@ -158,6 +158,12 @@ class AsyncWatch[C: Committed]:
             raise InvalidArgument("the watch has not begun: use it in an `async with` statement, or await it")
         return self._started
 
+    def _needed_ts(self) -> int | None:
+        """Return the position after which the reader still needs the changes, for an embedded store's collection."""
+        if self._is_closed or not self._connection.is_open:
+            return None
+        return self._position or self._plan.start_ts
+
     def _check_client(self) -> None:
         notice_fork()
         if not self._connection.is_open:

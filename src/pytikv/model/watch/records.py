@@ -15,7 +15,15 @@ from typing import Any
 
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import backend_of, core_of, read_ts, runtime_of, snapshot_at, watch_parts
+from pytikv.client.txn.for_tables.access import (
+    backend_of,
+    core_of,
+    read_ts,
+    runtime_of,
+    snapshot_at,
+    spare_versions,
+    watch_parts,
+)
 from pytikv.client.watch.blocking import Watch
 from pytikv.client.watch.changes import Change
 from pytikv.client.watch.watch import AsyncWatch
@@ -55,6 +63,7 @@ class _RecordWatch[R](AsyncWatch[RecordChange[R]]):
         """The declaration is known to fit the changes up to this timestamp."""
         plain = db.watch(start=self._rows_head, end=ranges[-1 if options.get("ordered", True) else 0][1], **options)
         super().__init__(*watch_parts(plain))
+        spare_versions(self._backend, self)
 
     def _use(self, rows: Rows[R]) -> None:
         self._rows = rows

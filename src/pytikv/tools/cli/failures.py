@@ -21,6 +21,7 @@ from typer.core import TyperGroup
 
 from pytikv import errors
 from pytikv.files.escape import printable
+from pytikv.rt.own_command import running_commands
 
 FAILED = 1
 USAGE = 2
@@ -188,6 +189,7 @@ class CommandGroup(TyperGroup):
 
     def invoke(self, ctx: Any) -> Any:
         """Run the command and convert errors to a message and an exit code."""
+        running_commands.append(None)
         try:
             with _usage_as_json():
                 return super().invoke(ctx)
@@ -200,3 +202,5 @@ class CommandGroup(TyperGroup):
         except KeyboardInterrupt:
             sys.stderr.write("interrupted\n")
             raise typer.Exit(INTERRUPTED) from None
+        finally:
+            running_commands.pop()

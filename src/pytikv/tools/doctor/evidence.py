@@ -196,6 +196,7 @@ class Collection(NamedTuple):
     keeps_versions: bool = False
     life_time_s: float = 600.0
     has_tidb: bool = False
+    is_embedded: bool = False
 
 
 class Unready(NamedTuple):

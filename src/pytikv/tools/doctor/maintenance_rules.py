@@ -38,6 +38,9 @@ def collection(found: ev.Collection) -> list[Finding]:
     if forgotten:
         # These barriers explain the old safe point, so advice to collect more often would not help.
         return [_forgotten(barrier, found) for barrier in forgotten]
+    if found.is_embedded:
+        # Only commits move its safe point, so an old one is normal.
+        return [Finding(OK, "the store collects its garbage while programs write", (_safe_point_age(found),))]
     advice = _ASK_TIDB if found.has_tidb else _START_MAINTAIN
     if not found.gc_safe_point:
         return [_never_collected(found, advice)]

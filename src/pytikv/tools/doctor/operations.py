@@ -41,6 +41,7 @@ async def collection(site: Site, deadline: float) -> ev.Collection:
         tuple(_barrier(one, now) for one in sorted(barriers, key=lambda one: one.ts) if one.ts <= now),
         life_time_s=max([site.scope.life_time_s, *protected_life_times(barriers)]),
         has_tidb=await txn.has_tidb(deadline),
+        is_embedded=site.is_embedded,
     )
     if site.cluster is None or found.gc_safe_point:
         return found

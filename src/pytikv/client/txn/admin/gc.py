@@ -35,6 +35,7 @@ from pytikv.client.txn.admin.deletion_notes import remove_old_notes
 from pytikv.client.txn.admin.locks import resolve_locks
 from pytikv.client.txn.admin.range_task import OnProgress
 from pytikv.client.txn.backend.interface import GcState, TxnBackend, recorded_work
+from pytikv.client.txn.backend.shared_state import SET_LIFE_TIME
 from pytikv.client.txn.gc import life_times
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.errors import ConnectionFailed, DeadlineExceeded, TikvError
@@ -76,6 +77,7 @@ async def collect_garbage(
     life_ms = int(check_seconds("life_time", life_time, high=_MAX_LIFE_S) * 1000)
     with _within(timeout):
         await backend.confirm_version()
+        await _remember(backend, life_ms / 1000)
         report = await _Collection(backend, on_progress).run(life_ms)
         await remove_old_notes(backend, report.safe_point)
         return report
@@ -91,6 +93,15 @@ async def collect_raw_garbage(
     with _within(timeout):
         await backend.confirm_version()
     return GcReport(Timestamp(0), Timestamp(0), "API v1, in which raw data needs no garbage collection", 0, 0)
+
+
+async def _remember(backend: TxnBackend, life_time: float) -> None:
+    """Give a call's life time to the collection of an embedded store, unless the client's option has set one."""
+    set_life_time = backend.shared.get(SET_LIFE_TIME)
+    if set_life_time is not None and backend.config.gc_life_time is None:
+        # One `gc(0)` must not leave the store without any history from then on.
+        seconds = max(life_time, life_times.DEFAULT_LIFE_TIME_S)
+        await backend.rt.run_blocking(set_life_time, backend.config.keyspace, seconds)
 
 
 def _within(timeout: float | None) -> contextlib.AbstractContextManager[object]:
@@ -182,7 +193,7 @@ def start_collections(backend: TxnBackend, interval_s: float) -> Task[None]:
 async def _protect_and_collect(backend: TxnBackend, interval_s: float) -> None:
     forget_ambient()
     forget_record()
-    life_time = backend.config.gc_life_time
+    life_time = backend.config.gc_life_time or life_times.DEFAULT_LIFE_TIME_S
     protection = life_times.protect_regularly(backend, life_time)
     await backend.rt.gather(protection, _collect_regularly(backend, interval_s, life_time))
 

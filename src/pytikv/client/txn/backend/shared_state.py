@@ -7,7 +7,7 @@ class, whose value is an instance, or a `Slot`.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Protocol, cast, overload
+from typing import Final, Protocol, cast, overload
 
 
 class Slot[T]:
@@ -49,3 +49,17 @@ class Shared(Protocol):
 def new_shared() -> Shared:
     """Return the empty state of a new connection."""
     return cast("Shared", {})
+
+
+class Reader(Protocol):
+    """A snapshot, transaction or watch, whose versions the collection of an embedded store spares."""
+
+    def _needed_ts(self) -> int | None:
+        """Return the oldest timestamp at which it may still read, or None."""
+        ...
+
+
+SPARE: Final[Slot[Callable[[Reader], None]]] = Slot()
+"""In an embedded store: spares the versions of a reader for as long as the reader is referenced."""
+SET_LIFE_TIME: Final[Slot[Callable[[str | None, float], None]]] = Slot()
+"""In an embedded store: stores a keyspace's life time for the store's own collection. Writes to disk."""

@@ -17,6 +17,7 @@ from pytikv.client.pages import Pair, drain
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.backend.interface import shared_service as shared_service
+from pytikv.client.txn.backend.shared_state import SPARE
 from pytikv.client.txn.blocking.client import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.factories import PLAIN
@@ -156,6 +157,12 @@ async def run_alone[T](
     tries = factories.attempts(backend, None, is_own=True)
     options = txn_options({"isolation": "SI", "causal": causal})
     return await run_retried(factories.retried, backend, work, (), tries, lambda: options)
+
+
+def spare_versions(backend: TxnBackend, watch: AsyncWatch[Any]) -> None:
+    """Keep an embedded store from collecting the changes that `watch` has not delivered."""
+    if (spare := backend.shared.get(SPARE)) is not None:
+        spare(watch)
 
 
 def watch_parts(watch: AsyncWatch[Any]) -> tuple[Connection, WatchPlan, Callable[[], Coroutine[Any, Any, Feed]]]:

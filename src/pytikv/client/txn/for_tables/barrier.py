@@ -63,6 +63,7 @@ class AsyncHeldBarrier:
         self._owner = new_owner(ts) if owner is None else owner
         self._resumable = resumable
         self._renewals: Task[None] | None = None
+        self._snapshot: object = None
 
     @property
     def _name(self) -> str:
@@ -70,6 +71,8 @@ class AsyncHeldBarrier:
 
     async def __aenter__(self) -> Timestamp:
         ts = await self._set_now() if self._ts is None else await self._set(self._ts)
+        # An embedded store spares this snapshot, even if the machine is suspended until the barrier has expired.
+        self._snapshot = self._db.snapshot(ts)
         self._renewals = self._db._connection.rt.spawn(self._renew(ts), name="renew a GC barrier")
         return ts
 
@@ -79,8 +82,11 @@ class AsyncHeldBarrier:
         assert self._renewals is not None
         assert self._ts is not None
         self._renewals.cancel()
-        if error is None:
-            await self._check(self._ts)
+        try:
+            if error is None:
+                await self._check(self._ts)
+        finally:
+            self._snapshot = None
         if error is None or (isinstance(error, Exception) and not self._resumable):
             # A barrier that cannot be deleted expires.
             with contextlib.suppress(TikvError):

@@ -83,6 +83,9 @@ class SnapshotReader:
         self._cache_left = CACHE_BYTES
         self._now = backend.rt.now
 
+    def _needed_ts(self) -> int:
+        return self.start_ts
+
     async def get(self, key: bytes) -> bytes | None:
         """Return the value at the timestamp, or None if the key does not exist."""
         if key in self._cache:
