@@ -30,6 +30,7 @@ from pytikv.calls.outcome import settle
 from pytikv.errors import BatchError, ConfigError, InvalidArgument, Outcome, TikvError, UnsupportedByServer, format_key
 from pytikv.files.readers import BadRow, Row
 from pytikv.files.spilling import DuplicateCounter
+from pytikv.rt.clock import monotonic
 
 if TYPE_CHECKING:
     from pytikv.client.raw.blocking import RawClient
@@ -336,7 +337,7 @@ _ATTEMPTS: Final = 5
 
 def put_once(client: RawClient, batch: Mapping[bytes, bytes] | list[Write]) -> None:
     """Like `client.batch_put`, but complete the batch after a lost response, without overwriting any key."""
-    sent_at = time.monotonic()
+    sent_at = monotonic()
     try:
         client.batch_put(batch)
     except BatchError as error:
@@ -371,7 +372,7 @@ def _add_missing(client: RawClient, writes: list[Write], sent_at: float) -> None
     with contextlib.suppress(UnsupportedByServer, ConfigError):
         ttls = client.batch_get_ttl(list(found))
     # Stores count in whole seconds.
-    slack_s = time.monotonic() - sent_at + 1
+    slack_s = monotonic() - sent_at + 1
     for key, value, ttl in writes:
         left = ttls.get(key, ttl)
         has_ttl = left == ttl if left is None or ttl is None else abs(ttl - left) <= slack_s
