@@ -102,9 +102,16 @@ class Condition:
         """Evaluate the condition as a check does. None means unknown."""
         raise NotImplementedError
 
-    def compared_paths(self) -> Iterator[Path]:
-        """Yield the paths whose values matter, apart from being None."""
-        raise NotImplementedError
+    def leaves(self) -> Iterator[Condition]:
+        yield self
+
+    def compared_paths(self) -> list[Path]:
+        """Return the paths of a leaf whose values matter, apart from being None."""
+        return []
+
+    def depends_on_rounding(self, model: Model) -> bool:
+        """Return True if a leaf would judge some row differently if its constants were not rounded to 32 bits."""
+        return False
 
 
 @dataclasses.dataclass
@@ -148,9 +155,15 @@ class Test(Condition):
             return self.accepts(value, *operands)
         return True if self.is_equality and None in operands else None
 
-    def compared_paths(self) -> Iterator[Path]:
-        if any(one.value is not None for one in self.operands):
-            yield self.path
+    def compared_paths(self) -> list[Path]:
+        return [self.path] if any(one.value is not None for one in self.operands) else []
+
+    def depends_on_rounding(self, model: Model) -> bool:
+        if self.operand_type.name != "float":
+            return False
+        given, rounded = [one.value for one in self.operands], self._values(model)
+        held = [[one] if self.path.type.name == "list" else one for one in rounded if one is not None]
+        return any(self.accepts(value, *given) != self.accepts(value, *rounded) for value in held)
 
 
 def _has_plain_document(type_: Type, value: Any) -> bool:
@@ -183,8 +196,8 @@ class FieldComparison(Condition):
         left, right = self.left.read(row), self.right.read(row)
         return None if left is None or right is None else COMPARISONS[self.sign](left, right)
 
-    def compared_paths(self) -> Iterator[Path]:
-        return iter((self.left, self.right))
+    def compared_paths(self) -> list[Path]:
+        return [self.left, self.right]
 
 
 def _comparable_family(type_: Type) -> str:
@@ -206,8 +219,8 @@ class Not(Condition):
         found = self.inner.verdict(model, row)
         return None if found is None else not found
 
-    def compared_paths(self) -> Iterator[Path]:
-        return self.inner.compared_paths()
+    def leaves(self) -> Iterator[Condition]:
+        return self.inner.leaves()
 
 
 @dataclasses.dataclass
@@ -232,8 +245,8 @@ class Joined(Condition):
             return decisive
         return None if None in found else not decisive
 
-    def compared_paths(self) -> Iterator[Path]:
-        return (path for side in self.sides for path in side.compared_paths())
+    def leaves(self) -> Iterator[Condition]:
+        return (leaf for side in self.sides for leaf in side.leaves())
 
 
 def comparison(path: Path, sign: str, operand: Given) -> Condition:

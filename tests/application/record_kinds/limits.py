@@ -20,6 +20,8 @@ class Variant:
     kind: str
     keys: str
     codec: str
+    has_other_classes: bool = False
+    """Whether the enum is an `IntEnum`, and pydantic's records are dataclasses. That must make no difference."""
     has_class: bool = True
 
     def __str__(self) -> str:

@@ -1,7 +1,6 @@
 """The functions that generated programs call. A printed reproduction imports them too."""
 
 import contextlib
-import enum
 import functools
 import json
 import pathlib
@@ -26,7 +25,6 @@ from pytikv.server.feed.hub import FeedSettings
 from tests.application.record_kinds.fields import COLORS
 from tests.support.command_line import app_for
 
-Color = enum.Enum("Color", COLORS)
 COLOR_NUMBERS = types.SimpleNamespace(**COLORS)
 _MOST_PAGES = 50
 _TABLES_MODULE = "tables_of_the_seed"

@@ -9,7 +9,7 @@ from tests.application.record_kinds.limits import Variant
 from tests.application.record_kinds.reference import Check, Index, Rule
 
 _IMPORTS = """\
-import dataclasses, msgspec, pydantic
+import dataclasses, enum, msgspec, pydantic
 from datetime import UTC, date, datetime, timedelta, timezone
 from math import inf
 from typing import Any
@@ -29,12 +29,13 @@ _HEADS = {
     "dataclass": "@dataclasses.dataclass\nclass {}:",
     "struct": "class {}(msgspec.Struct):",
     "pydantic": "class {}(pydantic.BaseModel):",
+    "pydantic dataclass": "@pydantic.dataclasses.dataclass\nclass {}:",
 }
 
 
 def classes_source(row: Type, variant: Variant) -> str:
     records = {one.cls: one for one in row.parts() if one.name == "record"}
-    lines = _messages(records) if variant.kind == "protobuf" else _classes(records, variant.kind)
+    lines = _messages(records) if variant.kind == "protobuf" else _classes(records, variant)
     return "\n".join([_IMPORTS, *lines, ""])
 
 
@@ -56,8 +57,9 @@ def reflection_source(row: Type) -> str:
     return "\n".join([*lines, ""])
 
 
-def _classes(records: dict[str, Type], kind: str) -> Iterator[str]:
-    yield "held = not_held"
+def _classes(records: dict[str, Type], variant: Variant) -> Iterator[str]:
+    kind = "pydantic dataclass" if variant.kind == "pydantic" and variant.has_other_classes else variant.kind
+    yield f"Color, held = enum.{'IntEnum' if variant.has_other_classes else 'Enum'}('Color', {COLORS}), not_held"
     for name, record in records.items():
         yield _HEADS[kind].format(name)
         for field, type_ in record.fields.items():
@@ -75,7 +77,7 @@ def _hint(type_: Type) -> str:
 
 
 def _default(type_: Type, kind: str) -> str:
-    if type_.item is not None and kind == "dataclass":
+    if type_.item is not None and kind.endswith("dataclass"):
         return f"dataclasses.field(default_factory={type(type_.default).__name__})"
     return "Color.NONE" if type_.name == "enum" and not type_.is_optional else repr(type_.default)
 

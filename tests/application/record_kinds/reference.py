@@ -225,10 +225,14 @@ class Model:
     def declare(self, rule: Rule) -> None:
         """Add an index or a check to the empty table. Raises Refused."""
         condition = rule.condition if isinstance(rule, Check) else rule.where
-        if condition is not None:
-            condition.validate(self)
-            if any(path.type.is_time or path.type.is_wrapped for path in condition.compared_paths()):
+        for leaf in condition.leaves() if condition else ():
+            leaf.validate(self)
+            compared = [path.type.item if path.type.name == "list" else path.type for path in leaf.compared_paths()]
+            is_in_wrapper = any(path.is_in_wrapper for path in leaf.compared_paths())
+            if is_in_wrapper or any(one.is_time or one.is_wrapped for one in compared):
                 self.refuse_by_limit("rules on well-known types")
+            if leaf.depends_on_rounding(self):
+                self.refuse_by_limit("rules on 32-bit floats")
         for part in rule.parts if isinstance(rule, Index) else ():
             part.validate(self)
             type_ = part.type.item if rule.is_each else part.type

@@ -99,10 +99,11 @@ def run_records(seed: int, steps: int = STEPS, kinds: Sequence[str] = KINDS) -> 
     draw = Draw(seed)
     rules, codec = draw_rules(draw), draw.choice(["json", "json", "msgpack"])
     drawn = draw_steps(draw, rules, steps)
+    has_other_classes = draw.chance(0.3)
     findings, figures, limits_met = [], Counter[str](), Counter[str]()
     for kind in kinds:
         for keys in KEY_FORMATS:
-            variant = Variant(kind, keys, "protobuf" if kind == "protobuf" else codec)
+            variant = Variant(kind, keys, "protobuf" if kind == "protobuf" else codec, has_other_classes)
             with _session(draw.row, variant) as session:
                 session.run(rules, drawn)
             findings += session.findings

@@ -75,10 +75,14 @@ def draw_steps(draw: Draw, rules: list[Rule], count: int) -> list[Step]:
         steps.upsert: 1,
         steps.update: 9,
         steps.update_where: 3,
+        steps.backfill: 0.7,
+        steps.copy_field: 1.5,
         steps.delete: 0.5,
         steps.delete_where: 1.5,
         steps.get: 2,
-        steps.find: 14,
+        steps.find: 12,
+        steps.find_by_keyword: 2,
+        steps.find_by_subquery: 1.5,
         steps.project: 3,
         steps.order: 5,
         steps.read_index: 2,
@@ -243,7 +247,8 @@ class _Steps:
         own = field_path(draw, name)
         other = draw_path(draw, lambda one: one.family == type_.family and one.is_scalar) or own
         if draw.chance(0.25):
-            return Given(other.source, lambda _, row: other.read(row))
+            copied = draw.choice([own, other, other])
+            return Given(copied.source, lambda _, row: copied.read(row))
         spans = [timedelta(hours=1), timedelta(microseconds=-1)]
         choices: list[tuple[str, Any]] = {
             "int": [("+", 1), ("-", 2), ("*", 3), ("%", 2), ("/", 2), ("+", other), ("+", "a")],
@@ -284,6 +289,29 @@ class _Steps:
             _write(source, lambda model: apply(model, query.matches(model)), list_of), is_ordered=False
         )
 
+    def backfill(self) -> Step:
+        """Change one row through a function. With several rows, a refusal could leave some of them changed."""
+        key, name = self._draw.key(), self._draw.choice(self._names)
+        given = self._constant(name)
+
+        def meaning(model: Model) -> None:
+            if key in model.stored:
+                model.write([model.changed(model.stored[key], {name: given.value})])
+
+        return _write(f"ignore(t.select(id={key!r}).backfill(db, lambda row: dict({name}={given.source})))", meaning)
+
+    def copy_field(self) -> Step:
+        """Update a row with what a read of another row has returned, such as a repeated field of a message."""
+        key, other, name = self._draw.key(), self._draw.key(), self._draw.choice(self._names)
+
+        def meaning(model: Model) -> Row:
+            if not model.stored.keys() >= {key, other}:
+                raise Inapplicable
+            model.write([model.changed(model.stored[key], {name: model.stored[other][name]})])
+            return model.stored[key]
+
+        return _write(f"t.update(db, {key!r}, **t.get(db, {other!r}, fields=[{name!r}]))", meaning, _one_row)
+
     # --- reads --------------------------------------------------------------------------------------------------------
 
     def get(self) -> Step:
@@ -308,6 +336,30 @@ class _Steps:
             return Step(f"{query.source}.all(db)", query.matches, list_of, is_ordered=False)
         source = f"{query.source}.values('id').all(db)"
         return Step(source, lambda model: [row["id"] for row in query.matches(model)], _keys, is_ordered=False)
+
+    def find_by_keyword(self) -> Step:
+        name = self._draw.choice(self._names)
+        given = self._draw.operand(self._fields[name], wrong=_WRONG_SHARE)
+        condition = comparison(field_path(self._draw, name), "==", given)
+
+        def meaning(model: Model) -> list[Any]:
+            condition.validate(model)
+            return [key for key, row in model.stored.items() if condition.holds(model, row)]
+
+        source = f"t.select({name}={given.source}).allow_scan().values('id').all(db)"
+        return Step(source, meaning, _keys, is_ordered=False)
+
+    def find_by_subquery(self) -> Step:
+        inner, name = self._query(), self._draw.choice(self._scalars)
+        family = self._fields[name].family
+        other = self._draw.choice([one for one in self._scalars if self._fields[one].family == family])
+
+        def meaning(model: Model) -> list[Any]:
+            values = {row[other] for row in inner.matches(model)} - {None}
+            return [key for key, row in model.stored.items() if row[name] in values]
+
+        source = f"t.select(c.{name}.in_({inner.source}.values({other!r}))).allow_scan().values('id').all(db)"
+        return Step(source, meaning, _keys, is_ordered=False)
 
     def project(self) -> Step:
         query, names = self._query(), self._draw.sample(self._names, self._draw.choice([1, 2]))
