@@ -81,11 +81,6 @@ def new_database():
     return db
 
 
-def create(db, table, unused_key):
-    """Store the table's schema, as its first write does."""
-    table.delete(db, unused_key)
-
-
 @contextlib.contextmanager
 def quick_watches():
     """Let a watch learn within milliseconds that no further change has been committed."""

@@ -48,7 +48,7 @@ class Case(NamedTuple):
 
     def program(self) -> str:
         source = programs.classes_source(self.row, self.variant) + programs.table_source(self.rules, self.variant)
-        source += f"db = new_database()\ncreate(db, table, {self.row.fields['id'].default!r})\n"
+        source += "db = new_database()\ncommand(db, table, 'store-schema')\n"
         source += "".join(f"table.put(db, {spelled(self.row, row)})\n" for row in self.stored)
         if not self.variant.has_class:
             source += programs.reflection_source(self.row)
@@ -178,7 +178,7 @@ class _Session:
         registry._registered.clear()
         exec(_compiled(programs.table_source(rules, self._variant), "exec"), self._names)
         self._names["db"] = self._stack.enter_context(prelude.new_database())
-        prelude.create(self._names["db"], self._names["table"], self.model.row.fields["id"].default)
+        prelude.command(self._names["db"], self._names["table"], "store-schema")
 
     def _try_rules(self, rules: list[Rule], refusal: Refused | None, *, is_reported: bool = True) -> bool:
         """Return True if pytikv accepts the rules. `refusal` says why it should not."""

@@ -12,8 +12,7 @@ FOLDER = ROOT / "tests/application/record_kinds"
 MODEL = ("cells", "conditions", "fields", "limits", "reference", "steps")
 # This list may only shrink.
 KNOWN_FINDINGS = re.compile(
-    r"protobuf without the class: .*|(protobuf|pydantic): (update|update_where|watch)"
-    r"|protobuf: (declare|export|load|query_command|write_command)"
+    r"protobuf without the class: .*|protobuf: (declare|export|load|query_command|write_command)"
 )
 
 
