@@ -308,7 +308,10 @@ def _leaf(draw: Draw, *, is_stored: bool) -> Condition:
         case "fields":
             is_wrong = draw.chance(wrong)
             other = draw_path(draw, lambda one: one.is_scalar and (is_wrong or one.family == type_.family))
-            return FieldComparison(path, draw.choice(list(COMPARISONS)), other or path)
+            # A subquery refuses to compare a field with itself.
+            if other is None or other.field == path.field:
+                return comparison(path, "==", operand())
+            return FieldComparison(path, draw.choice(list(COMPARISONS)), other)
         case "text":
             method, text = draw.choice(["startswith", "endswith", "contains"]), operand(Type(type_.name))
             name = method.replace("contains", "__contains__")

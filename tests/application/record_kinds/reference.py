@@ -16,6 +16,8 @@ if TYPE_CHECKING:
     from tests.application.record_kinds.conditions import Condition, Path
 
 Row = dict[str, Any]
+_MAX_FLOAT32 = (2 - 2**-23) * 2**127
+_MAX_DURATION = timedelta(days=10_000 * 365.25)
 _CLASSES = {
     "int": (int,),
     "enum": (int,),
@@ -125,7 +127,7 @@ class Model:
                 return {name: self.operand(one, value[name]) for name, one in type_.fields.items()}
             case "enum" if value not in COLORS.values() and not self.has_limit("open enums"):
                 raise Refused("the enum has no such member")
-            case "float" if type_.name == "float" and float32(value) != value and self.has_limit("32-bit floats"):
+            case "float" if type_.name == "float" and self.has_limit("32-bit floats"):
                 return float32(value)
             case "Timestamp" if value.tzinfo is None:
                 self.refuse_by_limit("times without a zone")
@@ -155,6 +157,10 @@ class Model:
             raise Refused("the field cannot be None")
         if type_.name == "enum" and type(value) is str and value in COLORS and self.has_limit("names of members"):
             return COLORS[value]
+        if type_.name == "float" and type(value) is float and _MAX_FLOAT32 < abs(value) < math.inf:
+            self.refuse_by_limit("32-bit floats")
+        if type_.name == "Duration" and type(value) is timedelta and abs(value) > _MAX_DURATION:
+            self.refuse_by_limit("long durations")
         return self.operand(type_, value)
 
     def _refuse_unstorable(self, row: Row) -> None:

@@ -42,6 +42,7 @@ from tests.application.record_kinds.fields import (
 from tests.application.record_kinds.reference import Inapplicable, Index, Model, Refused, Row, Rule, leaves
 
 _WRONG_SHARE = 0.15
+_HUGE = {"float": 1e39, "Duration": timedelta(days=4_000_000)}
 _FORMATS = ("csv", "jsonl", "parquet")
 _ARITHMETIC = {"+": operator.add, "-": operator.sub, "*": operator.mul, "/": operator.truediv, "%": operator.mod}
 
@@ -239,6 +240,8 @@ class _Steps:
         if type_.family == "int" and self._draw.chance(0.1):
             number = self._draw.choice([-1, 2**31, 2**63, 2**64])
             return Given(repr(number), number)
+        if type_.family in _HUGE and self._draw.chance(0.05):
+            return Given(literal(_HUGE[type_.family]), _HUGE[type_.family])
         return self._draw.operand(type_, wrong=_WRONG_SHARE)
 
     def _formula(self, name: str) -> Given | None:

@@ -1,11 +1,14 @@
 """The fixed seeds of the differential test, and proof that it notices faults and reports them usably."""
 
 import re
+import sys
+import types
 
 import pytest
 
+from pytikv.model import Column
 from tests.application.record_kinds import limits
-from tests.application.record_kinds.runs import run_records
+from tests.application.record_kinds.runs import run_records, shrunk
 from tests.support.paths import ROOT
 
 FOLDER = ROOT / "tests/application/record_kinds"
@@ -30,6 +33,34 @@ def test_a_short_seed_agrees_with_plain_python():
 @pytest.mark.parametrize("seed", range(4))
 def test_all_variants_agree_with_plain_python(seed):
     require_agreement(run_records(seed))
+
+
+@pytest.mark.long
+def test_a_fault_is_found_and_shrunk_to_a_program_that_shows_it(monkeypatch, capsys):
+    monkeypatch.setattr(Column, "__ne__", Column.__eq__)
+    outcomes = (run_records(seed, kinds=["dataclass"]) for seed in range(20))
+    finding = shrunk(next(one for outcome in outcomes for one in outcome.findings if _is_wrong_count_or_keys(one)))
+    assert finding.case.rules == []
+    assert len(finding.case.stored) == 1
+
+    program = types.ModuleType("reproduction")
+    monkeypatch.setitem(sys.modules, program.__name__, program)
+    exec(finding.describe(), vars(program))
+    program.db.close()
+    assert capsys.readouterr().out.strip() == finding.found != finding.expected
+
+
+def _is_wrong_count_or_keys(finding):
+    step = finding.case.step
+    return finding.verdict == "wrong" and step is not None and step.source.endswith(("count(db)", "('id').all(db)"))
+
+
+@pytest.mark.long
+def test_a_refusal_fails_the_test_unless_it_is_documented(monkeypatch):
+    monkeypatch.setitem(limits.documented_limits(), "covering", [])
+    outcomes = (run_records(seed, steps=0, kinds=["struct"]) for seed in range(20))
+    failed = next(outcome for outcome in outcomes if not outcome.ok)
+    assert re.search(r"(?s)keys='text'.*covering=.*# refused: struct, text keys", failed.describe())
 
 
 def test_the_reference_model_imports_nothing_of_pytikv():
