@@ -7,6 +7,9 @@ UNSET counts as None, because a process without the class sees only that the val
 A comparison of values of different types is false, since a field may have several types. But comparing an aware time
 with a naive one is a mistake that could leave an index permanently empty. So a row is refused if its result depends on
 such a comparison.
+
+All releases must get the same result, so a protobuf message is compared as a message, even if it is a wrapper or a
+`Timestamp`. A query compares their values. `queries.language.rules` finds the rules for which that makes a difference.
 """
 
 from __future__ import annotations
@@ -24,6 +27,7 @@ from pytikv.model.records.values import comparable
 Get = Callable[[Any, str], object]
 """Takes a row and the name of a field, and returns the typed value."""
 _Test = Callable[[Any], bool | None]
+_PLAIN: Final = frozenset({type(None), bool, int, float, str, bytes})
 
 
 class MixedZonesError(Exception):
@@ -57,7 +61,7 @@ def check_test(expression: Expression, get: Get = getattr) -> Callable[[Any], bo
 def _contains(value: Any, part: Any) -> bool:
     if isinstance(value, (str, bytes)):
         return part in value
-    return part in map(comparable, value)
+    return part in map(_compared_value, value)
 
 
 _OPERATORS: Final[Mapping[str, Callable[[Any, Any], object]]] = {
@@ -98,6 +102,9 @@ def have_mixed_zones(left: Any, right: Any) -> bool:
 
 
 def _compared_value(value: object) -> object:
+    # `comparable` would convert protobuf's messages and containers, which all have this method.
+    if type(value) in _PLAIN or hasattr(type(value), "MergeFrom"):
+        return value
     if is_unset_class(type(value)):
         return None
     return comparable(value)
@@ -135,7 +142,7 @@ class _Compiler:
         get, field = self._get, term.field
         if term.is_field:
             return lambda row: _compared_value(get(row, field))
-        return lambda row: _compared_value(term.of(get(row, field)))
+        return lambda row: _compared_value(term.of(get(row, field), as_stored=True))
 
     def _in(self, term: Term, values: frozenset[object]) -> _Test:
         read, for_none = self._reader(term), self._unknown

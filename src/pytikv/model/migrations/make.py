@@ -11,7 +11,9 @@ from typing import Any, Final
 
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.errors import WrongType
+from pytikv.model.binding.divergent_rules import divergent_rules
 from pytikv.model.errors import SchemaError, shown
+from pytikv.model.migrations.divergent_steps import refuse_divergent_steps
 from pytikv.model.migrations.drafting.answers import Answers
 from pytikv.model.migrations.drafting.differences import differences
 from pytikv.model.migrations.drafting.draft import Draft, file_text
@@ -108,6 +110,7 @@ class Maker:
         self._schemas = replay(self._migrations)
         log_warnings(self._migrations)
         self._given = {table.name for table in given}
+        self._is_from_store = from_store is not None
         if from_store is None:
             self._declared = [schema_of(table) for table in given]
         else:
@@ -135,7 +138,12 @@ class Maker:
         draft = differences(self._schemas, self._declared, answers, history)
         before, after = ([entry.step for entry in entries] for entries in (draft.before, draft.after))
         # Do not write a migration that `apply` or the application would refuse.
-        self._check_fit(migration_of(Path("the next migration"), None, before, after))
+        schemas = self._check_fit(migration_of(Path("the next migration"), None, before, after))
+        if not self._is_from_store:
+            refuse_divergent_steps([*before, *after], schemas)
+        for schema in schemas.values():
+            for text in divergent_rules(schema).values():
+                logger.warning("table %r: %s. Correct its declaration, and run make again", schema.name, text)
         return draft
 
     def write(self, name: str, draft: Draft) -> Path:
@@ -159,7 +167,9 @@ class Maker:
         # Naming the last replaced migration works both with the squashed migration and with the originals.
         return last.replaced[-1] if last.replaced else last.name
 
-    def _check_fit(self, migration: Migration) -> None:
+    def _check_fit(self, migration: Migration) -> dict[str, StoredSchema]:
+        """Return the schemas after `migration`. Raises SchemaError if a class does not fit its schema."""
         schemas = replay([migration], self._schemas)
         for one in self._declared:
             fit(one, schemas[one.name])
+        return schemas

@@ -10,6 +10,7 @@ from pytikv.client.txn.for_tables.access import Reader, read_ahead, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.queries.language.columns import FieldTypes, converted
+from pytikv.model.queries.language.rules import divergent_index_error
 from pytikv.model.queries.language.values import equal_numbers, is_nan
 from pytikv.model.records.terms import Term
 from pytikv.model.records.values import ValueType
@@ -148,6 +149,8 @@ def _keys(kind: ValueType, value: object, *, is_text: bool) -> Sequence[object]:
 
 async def _unique_index[R](txn: Reader, rows: Rows[R], fields: Mapping[str, object]) -> IndexSchema:
     indexes = unique_indexes(rows, fields)
+    if rows.records.has_literal_rules:
+        indexes = _without_divergent(rows, indexes)
     if len(indexes) == 1 and rows.catalog.may_search(txn, indexes[0].name):
         return indexes[0]
     index = await built_index(txn, rows, indexes)
@@ -157,6 +160,13 @@ async def _unique_index[R](txn: Reader, rows: Rows[R], fields: Mapping[str, obje
             f"select with the condition of one, such as {index.condition!r}"
         )
     return index
+
+
+def _without_divergent[R](rows: Rows[R], indexes: list[IndexSchema]) -> list[IndexSchema]:
+    usable = [one for one in indexes if not divergent_index_error(one, rows.records)]
+    if not usable and (error := divergent_index_error(indexes[0], rows.records)):
+        raise error
+    return usable
 
 
 def unique_indexes[R](rows: Rows[R], fields: Collection[str]) -> list[IndexSchema]:

@@ -123,7 +123,7 @@ class Layout:
         """Returns the primary key of a record, as a tuple."""
         self.pickers = {name: records.key_picker(index.fields, index.each) for name, index in schema.indexes.items()}
         self._elements = {
-            index.each: records.key_converter(index.each, of_elements=True) for index in self._indexes if index.each
+            index.each: records.entry_converter(index.each, of_elements=True) for index in self._indexes if index.each
         }
         self.sees_records = any(index.where or self.is_computed(index) for index in self._indexes)
         """Whether an index has a condition, a term or a property, so that its entries need the whole record."""

@@ -219,6 +219,7 @@ class TableState(NamedTuple):
         ranges: The key ranges of the table.
         is_owned: Whether a migration has created or adopted the table.
         migrations: The unfinished migrations. The `state` of each is the command that continues it.
+        divergent: A description of each stored index or check that means something else than in a query.
     """
 
     label: str
@@ -233,6 +234,7 @@ class TableState(NamedTuple):
     ranges: tuple[tuple[bytes, bytes], ...] = ()
     is_owned: bool = False
     migrations: tuple[Unready, ...] = ()
+    divergent: tuple[str, ...] = ()
 
 
 class Tables(NamedTuple):

@@ -39,6 +39,7 @@ class Kind(enum.StrEnum):
     FOLLOWER_BEHIND = "follower_behind"
     BACKUP_OLD = "backup_old"
     MIGRATION_UNFINISHED = "migration_unfinished"
+    RULE_DIVERGENT = "rule_divergent"
 
 
 @dataclasses.dataclass(frozen=True, slots=True)

@@ -136,6 +136,13 @@ def _table_findings(table: ev.TableState, module: str) -> Iterator[Finding]:
     for name, _, reason in table.references:
         title = f"the reference {name!r} of table {label!r} is not ready"
         yield Finding(WARNING, title, (reason,), f"run {apply}", Kind.REFERENCE_NOT_READY, f"{label}.{name}")
+    if table.divergent:
+        title = f"table {label!r} has indexes or checks that do not work as they are written"
+        make = _command("schema", "make", "NAME", "--tables", module)
+        advice = f"correct them in the declaration, and run {make}, schema apply and schema finish"
+        if not table.is_owned:
+            advice = f"run {apply}. Then {advice}"
+        yield Finding(WARNING, title, table.divergent, advice, Kind.RULE_DIVERGENT, label)
     if table.expired:
         title = f"expired rows pile up in table {label!r}"
         swept = "no sweep is recorded"

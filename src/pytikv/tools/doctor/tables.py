@@ -15,9 +15,11 @@ from pytikv.client.txn.reads.restores import unfinished_run
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.files.escape import escape
 from pytikv.model import IndexStatus, SchemaError, Table
+from pytikv.model.binding.divergent_rules import divergent_rules
 from pytikv.model.migrations.runner.records import FolderRecord, Position, TableRecord, decode, file_of, folder_key
 from pytikv.model.schema.catalog.linking import read_links
 from pytikv.model.schema.catalog.row import BUILDING, LEAVING, READY, CatalogRow
+from pytikv.model.schema.catalog.stored_schema import read_schema
 from pytikv.model.schema.catalog.transitions import is_owned
 from pytikv.model.storage.location import TableLocation
 from pytikv.model.upkeep.discovery import StoredTable, stored_tables
@@ -118,6 +120,8 @@ async def _stored_state(db: AsyncTransactionClient, stored: StoredTable) -> ev.T
     try:
         if state.is_owned:
             state = state._replace(migrations=await unfinished_migrations(snapshot, stored.place))
+        if schema := await read_schema(snapshot, stored.place):
+            state = state._replace(divergent=tuple(divergent_rules(schema).values()))
         table = await Table.reflect(db, stored.name, prefix=stored.prefix)
     except SchemaError as error:
         return state._replace(mismatch=str(error))

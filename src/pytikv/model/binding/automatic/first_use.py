@@ -15,6 +15,7 @@ from pytikv.codec.tuples import prefix_range
 from pytikv.model.binding.automatic import additions, legacy
 from pytikv.model.binding.automatic.legacy import LegacyMetadata
 from pytikv.model.binding.binding import bound, rows_of
+from pytikv.model.binding.divergent_rules import refuse_divergent
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.framing import codec_of
 from pytikv.model.references.relations import Relations
@@ -168,6 +169,7 @@ class FirstUse:
             await self._refuse_second_table(reader)
             schema = self._own_schema()
             check_schema(schema)
+            refuse_divergent(schema)
             return schema, None
 
         past, declaration = LegacyMetadata(self._place, row, described), self._declaration
@@ -213,6 +215,7 @@ class FirstUse:
                 raise self._refusal(f"the unique index {name!r} is new: first run table.build_index(db, {name!r})")
         if schema == stored:
             return
+        refuse_divergent(schema, [("index", name) for name in added])
         declaration = rows_of(schema).catalog.declaration
 
         async def write(txn: AsyncTransaction, row: CatalogRow) -> None:

@@ -16,6 +16,8 @@ from pytikv.errors import TikvError, TransactionTooLarge, WrongType
 from pytikv.jobs.errors import JobCancelled, JobTakenOver
 from pytikv.jobs.pools import check_workers
 from pytikv.model.errors import RowError, SchemaError, UniqueViolation
+from pytikv.model.migrations.divergent_steps import refuse_divergent_steps
+from pytikv.model.migrations.files import replay
 from pytikv.model.migrations.principles import APPLY_STOPPED, Principle
 from pytikv.model.migrations.runner import effects, stopped_runs
 from pytikv.model.migrations.runner.adoption import check_adoption, first_repair, read_past
@@ -158,6 +160,8 @@ class Runner:
             refuse_past_expiry(self._folder, state, (await self._db.current_timestamp()).datetime)
             await refuse_without_stop(self._db, self._folder, state, options.pace)
             await refuse_changing_validators(self._db, self._folder, state, tasks)
+        if options.command != "finish":
+            self._refuse_divergent_rules(state)
         await refuse_missing_parents(self._db, self._folder, state, tasks)
         for text in warnings_for(self._folder, state, tasks, options.command):
             logger.warning("%s", text)
@@ -176,6 +180,14 @@ class Runner:
             functions = [task.step.function for task in tasks if isinstance(task.step, Backfill)]
             await check_workers(backend_of(self._db).rt, [self._db], options.pace.executor, functions)
         return bool(tasks)
+
+    def _refuse_divergent_rules(self, state: State) -> None:
+        folder = self._folder
+        tasks = [task for task in folder.tasks if not state.is_applied(folder, task.file) and state.is_pending(task)]
+        # A table that is adopted has its rules already.
+        steps = [one.step for one in tasks if not (isinstance(one.step, CreateTable) and one.place in state.existing)]
+        if steps:
+            refuse_divergent_steps(steps, replay([*folder.migrations, *folder.later]))
 
     async def proceed(self) -> FunctionCall | None:
         """Run tasks up to the next `Run` step, and return its call, or None at the end of the plan.

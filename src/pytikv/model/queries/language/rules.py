@@ -1,21 +1,35 @@
-"""Turn the columns and conditions in a declaration into the terms and expressions that can be stored. No I/O."""
+"""Turn the columns and conditions in a declaration into the terms and expressions that can be stored. No I/O.
+
+A *rule* is an index or a check. All releases evaluate a stored rule alike, and for protobuf that can differ from a
+query. A rule compares a wrapper as a message, so `c.coupon == "SPRING"` is never true. It does not round a constant to
+32 bits, so the `float` 4.9 fails `c.stars <= 4.9`. Such a rule is *divergent*.
+
+A declaration gives the same rules as in pytikv 0.7, even divergent ones, so that every stored table can be opened.
+`divergence` finds them. No query uses a divergent index, and no table gains a divergent rule.
+"""
+
+# ruff: noqa: SLF001 (the members of columns are hidden only from users)
 
 from __future__ import annotations
 
 import contextlib
 import copy
-from collections.abc import Iterable, Iterator, Mapping
+import dataclasses
+import functools
+import operator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from pytikv.codec.tuples import Desc
-from pytikv.model.errors import SchemaError, shown
+from pytikv.errors import WrongType
+from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.expressions.expression_json import stored_constant
-from pytikv.model.expressions.nodes import Comparison, Expression, In, all_of, any_of, negated
+from pytikv.model.expressions.nodes import Comparison, Expression, In, all_of, any_of, comparisons_in, negated
 from pytikv.model.queries.language.arguments import suspect_constant
-from pytikv.model.queries.language.columns import Column, Columns, FieldTypes, name_of
-from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation
+from pytikv.model.queries.language.columns import Column, ColumnOfRecords, Columns, FieldTypes, column_of, name_of
+from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation, Read
 from pytikv.model.queries.language.field_comparisons import FieldComparison
-from pytikv.model.queries.language.formulas import Formula, Operand, subjects_of
+from pytikv.model.queries.language.formulas import Formula, Operand, check_subjects, subjects_of
 from pytikv.model.queries.language.leaves import (
     Between,
     Contains,
@@ -28,12 +42,15 @@ from pytikv.model.queries.language.leaves import (
     StartsWith,
 )
 from pytikv.model.queries.language.nested import Nested
+from pytikv.model.queries.language.subqueries import Relation
 from pytikv.model.records.classes import Records
+from pytikv.model.records.fields import classes_of, has_records
 from pytikv.model.records.kinds import records_of
-from pytikv.model.records.paths import Path
+from pytikv.model.records.paths import Member, Path
+from pytikv.model.records.scalars import scalar_of
 from pytikv.model.records.terms import Term
 from pytikv.model.records.values import NO_TABLE, Subject, ValueType
-from pytikv.model.storage.table_schema import Index, index_list
+from pytikv.model.storage.table_schema import Index, IndexSchema, index_list
 
 MAX_RULE_DEPTH: Final = 32
 """How deeply `&`, `|` and `~` may be nested in a stored condition. Every writer decodes it by recursion."""
@@ -49,7 +66,10 @@ def columns(cls: type) -> Columns:
     Raises SchemaError if no table can have the class.
     """
     records: Records[Any] = records_of(cls, NO_TABLE)
-    return Columns(FieldTypes(None, records).column, records.fields)
+    types = FieldTypes(None, records)
+    if records.has_literal_rules:
+        return Columns(lambda name: _RuleColumn(types.column(name), types), records.fields)
+    return Columns(types.column, records.fields)
 
 
 def _untyped_column(name: str) -> Column:
@@ -79,6 +99,8 @@ def expression_of(condition: object) -> Expression:
 
 def _expression(condition: Condition) -> Expression:
     match condition:
+        case _AsWritten():
+            return condition.expression
         case Leaf():
             return _of_value(Term.parse(condition.subject.field), condition)
         case Nested():
@@ -206,3 +228,177 @@ def _named(records: Records[Any], rule: str) -> Iterator[None]:
         yield
     except SchemaError as error:
         raise SchemaError(f"table {records.table!r}: {rule}: {error}") from None
+
+
+# --- divergent rules --------------------------------------------------------------------------------------------------
+
+_METHODS: Final = {"==": "__eq__", "<": "__lt__", "<=": "__le__", ">": "__gt__", ">=": "__ge__"}
+
+
+@functools.lru_cache(256)
+def divergence(rule: Expression | IndexSchema, records: Records[Any]) -> str:
+    """Return why a protobuf table's check or index means something else than the same text in a query, or ""."""
+    types = FieldTypes(None, records)
+    condition = rule.condition if isinstance(rule, IndexSchema) else rule
+    try:
+        if isinstance(rule, IndexSchema):
+            for name in rule.fields:
+                _check_part(types, Term.parse(name), is_each=name == rule.each)
+        for comparison in sorted(comparisons_in(condition), key=repr) if condition else ():
+            _check_comparison(types, comparison)
+    except (RowError, WrongType) as error:
+        return str(error)
+    return ""
+
+
+def divergent_index_error(index: IndexSchema, records: Records[Any]) -> RowError | None:
+    """Return the error for a query that needs `index`, or None if that index is not divergent."""
+    if records.has_literal_rules and (reason := divergence(index, records)):
+        return records.error(f"cannot use the index {index.name!r} until a migration replaces it: {reason}")
+    return None
+
+
+def _check_part(types: FieldTypes[Any], term: Term, *, is_each: bool) -> None:
+    _refuse_holder(types.records, term, of_elements=is_each)
+    classes = _column(types, term)._type.classes or ()
+    if not is_each and not all(cls is type(None) or scalar_of(cls) for cls in classes):
+        raise RowError(f"keys cannot hold the values of {term!r}")
+
+
+def _check_comparison(types: FieldTypes[Any], comparison: In | Comparison) -> None:
+    in_query = expression_of(_condition(types, comparison))
+    # Whether a message is set means the same in a rule and in a query.
+    if isinstance(comparison, In) and comparison.values <= {None} and not comparison.term.functions:
+        return
+    symbol = comparison.operator if isinstance(comparison, Comparison) else "=="
+    for term in sorted(comparison.terms, key=repr):
+        field = types.records.part(term.text)
+        assert field is not None
+        is_list = field.classes == (list,)
+        _refuse_holder(types.records, term, of_elements=is_list)
+        if symbol != "contains" and (has_records(field.hint) or (is_list and symbol != "==")):
+            raise RowError(f"{comparison!r} compares whole messages or lists, but a rule can compare only scalars")
+    if in_query != comparison:
+        raise RowError(f"{comparison!r} disregards that the field is rounded to 32 bits, so write {in_query!r}")
+
+
+def _refuse_holder(records: Records[Any], term: Term, *, of_elements: bool) -> None:
+    holder = records.holder_of(term.text, of_elements=of_elements)
+    if holder is not None and of_elements:
+        raise RowError(
+            f"a rule cannot read the {holder.__name__} messages in {term!r}, so copy their values to a field"
+        )
+    if holder is not None:
+        member = "seconds" if hasattr(holder(), "seconds") else "value"
+        inner = Term(term.field, (*term.members, member), term.functions)
+        raise RowError(f"a rule does not look into the {holder.__name__} message, so write {inner!r} for {term!r}")
+
+
+def _column(types: FieldTypes[Any], term: Term) -> Column:
+    column = types.column(term.field)
+    for name in term.members:
+        classes = column._type.classes or ()
+        if any(cls is not dict and issubclass(cls, Mapping) for cls in classes):
+            raise RowError(f"{term!r} looks into a Struct, which a rule cannot do, so copy the value to a field")
+        column = column[name]
+    for name in term.functions:
+        column = column._called(name)
+    return column
+
+
+def _condition(types: FieldTypes[Any], comparison: In | Comparison) -> Condition:
+    """Return the condition that has the text of `comparison`. Raises RowError or WrongType if no query can have it."""
+    column = _column(types, comparison.term)
+    if isinstance(comparison, In):
+        return Column.in_(column, comparison.values)
+    other = _column(types, comparison.other) if isinstance(comparison.other, Term) else comparison.other
+    method: Callable[[Column, object], Condition] = getattr(
+        Column, _METHODS.get(comparison.operator, comparison.operator)
+    )
+    return method(column, other)
+
+
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class _AsWritten(Relation):
+    """A comparison whose operand a query would round or refuse. A rule stores it as it was written."""
+
+    subject: Subject
+    expression: In | Comparison
+
+    def _on_rows_of(self, outer: Any) -> Condition:
+        types = outer._queries.types
+        check_subjects(types.records, self.subjects(), "a condition on")
+        return _condition(types, self.expression)
+
+    def matches(self, read: Read) -> bool:
+        raise AssertionError(self)
+
+    def subjects(self) -> Iterable[Subject]:
+        return (self.subject,)
+
+    def __repr__(self) -> str:
+        return repr(self.expression)
+
+
+def _for_rules(name: str) -> Any:
+    """Return the method `name` of `_RuleColumn`."""
+
+    def method(self: _RuleColumn, operand: Any) -> Condition:
+        return self._compared_as_written(name, list(operand) if isinstance(operand, Iterator) else operand)
+
+    return method
+
+
+class _RuleColumn(ColumnOfRecords):
+    """A column of `columns(message)`. Its conditions serve queries, but also keep their operands as written for rules.
+
+    `_literal` is the same column with only the types that pytikv 0.7 knew, which decided what it has stored.
+    """
+
+    __slots__ = ("_literal", "_types")
+
+    def __init__(self, typed: Column, types: FieldTypes[Any]) -> None:
+        path, kind = typed._path, typed._type
+        super().__init__(kind, typed._element, path)
+        self._types = types
+        cls = kind.holder or (kind.classes or (Any,))[0]
+        if cls in (list, dict) or any(isinstance(step, Member) and not step.owners for step in path.members):
+            cls = Any
+        classes = classes_of(cls) if scalar_of(cls) else None
+        self._literal = column_of(ValueType(kind.subject, cls, classes), None, path._replace(hint=cls))
+
+    __eq__, __lt__, __le__, __gt__, __ge__ = map(_for_rules, _METHODS.values())
+    in_, startswith, endswith, contains = map(_for_rules, ("in_", "startswith", "endswith", "contains"))
+    __hash__ = Column.__hash__
+
+    def _compared_as_written(self, name: str, operand: object) -> Condition:
+        literal = operand._literal if isinstance(operand, _RuleColumn) else operand
+        # Python may exchange the sides of an operator, depending on the classes of the two columns.
+        method = getattr(operator if name in _METHODS.values() else Column, name)
+        try:
+            written = expression_of(method(self._literal, literal))
+        except SchemaError, RowError:
+            # No rule can have this operand.
+            return getattr(Column, name)(self, operand)
+        assert isinstance(written, (In, Comparison))
+        with contextlib.suppress(RowError, WrongType):
+            typed = _condition(self._types, written)
+            # The reprs also tell 4 from 4.0.
+            if repr(expression_of(typed)) == repr(written):
+                return typed
+        return _AsWritten(self._path.root, written)
+
+    def __getattr__(self, name: str) -> Column:
+        return _RuleColumn(super().__getattr__(name), self._types)
+
+    def __getitem__(self, name: str) -> Column:
+        try:
+            return _RuleColumn(super().__getitem__(name), self._types)
+        except WrongType:
+            return _RuleColumn(self._literal[name], self._types)
+
+    def _called(self, function: str) -> Any:
+        try:
+            return _RuleColumn(super()._called(function), self._types)
+        except RowError:
+            return _RuleColumn(self._literal._called(function), self._types)

@@ -324,13 +324,13 @@ class BoundSubquery(OneOf):
 
 
 class Relation(Condition):
-    """The base class of `Has`. It becomes an `InQuery` when it is passed to the query of a table."""
+    """A condition that is replaced when it is passed to the query of a table. A `Has` becomes an `InQuery`."""
 
     __slots__ = ()
 
     @abstractmethod
     def _on_rows_of(self, outer: Any) -> Condition:
-        """Return the subquery condition that this relation means for the table of the `Select` `outer`."""
+        """Return the condition that this one means for the table of the `Select` `outer`."""
 
 
 def with_results(query: Query, results: Results) -> Query:

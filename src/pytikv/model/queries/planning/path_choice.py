@@ -25,6 +25,7 @@ from typing import Any, Final, NamedTuple
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.expressions.nodes import Expression
 from pytikv.model.queries.language.query import spelled_part
+from pytikv.model.queries.language.rules import divergent_index_error
 from pytikv.model.queries.planning.access_paths import AccessPath, Ordering, Shape
 from pytikv.model.queries.planning.plans import IndexFacts
 from pytikv.model.queries.planning.searches import EQUAL, Kind
@@ -53,6 +54,8 @@ class PathChoice[R]:
         self._shape = shape
         self._kinds: Mapping[str, Kind] = dict(shape.kinds)
         self._elements = {one.each for one in layout.schema.indexes.values() if one.each is not None}
+        errors = {name: divergent_index_error(index, records) for name, index in layout.schema.indexes.items()}
+        self._divergent = {name: error for name, error in errors.items() if error}
         self.ordering = Ordering(layout, shape, self._elements)
 
     def best(self) -> AccessPath:
@@ -125,6 +128,8 @@ class PathChoice[R]:
         if name is not None:
             if name not in indexes:
                 raise self._records.error(f"has no index {name!r}; it has {', '.join(indexes) or 'none'}")
+            if name in self._divergent:
+                raise self._divergent[name]
             yield indexes[name]
             return
         yield None
@@ -132,6 +137,8 @@ class PathChoice[R]:
 
     def _has_all_rows(self, index: IndexSchema) -> bool:
         """Return True if every row that can match the query has an entry in `index`."""
+        if index.name in self._divergent:
+            return False
         if index.where is not None and index.name not in self._shape.implied:
             return False
         if index.each is not None and self._kinds.get(index.each, "filter") == "filter":
@@ -163,6 +170,10 @@ class PathChoice[R]:
         schema, error = self._schema, self._records.error
         scan = f"{_SCAN} to read the whole table"
         usable = [field for field, kind in self._shape.kinds if kind != "filter"]
+        for name, divergent in self._divergent.items():
+            index = schema.indexes[name]
+            if self._path(index).served or name in self._shape.implied:
+                return divergent
         partial = [one for one in self._lacking_rows() if self._path(one).served]
         if partial:
             return error(
@@ -186,7 +197,8 @@ class PathChoice[R]:
 
     def _lacking_rows(self) -> list[IndexSchema]:
         """Return the partial indexes whose condition the query does not imply."""
-        return [one for one in self._schema.indexes.values() if one.where and one.name not in self._shape.implied]
+        partial = [one for one in self._schema.indexes.values() if one.where and one.name not in self._divergent]
+        return [one for one in partial if one.name not in self._shape.implied]
 
     def _way_to_use(self, partial: IndexSchema) -> str:
         if partial.condition is None:

@@ -25,6 +25,7 @@ class MessageRecords[R](Records[R]):
 
     default_codec = "protobuf"
     checks_itself = True
+    has_literal_rules = True
     omits_defaults = True
     has_own_json = True
     is_deep = False
