@@ -3,6 +3,8 @@
 Prefer the functions that return keys and bytes: a test that uses only these survives a change of the inner classes.
 """
 
+from pytikv.model.storage.dispatch import in_client
+
 # --- keys and bytes ---------------------------------------------------------------------------------------------------
 
 
@@ -78,6 +80,11 @@ def catalog_of(table):
 async def writing_catalog_of(table, txn):
     """Like `catalog_of`, under the schema that a write in this asyncio transaction would use, or store."""
     return (await table.rows.bindings.for_writing(txn)).catalog
+
+
+def store_schema(db, table):
+    """Store the table's automatic schema, or what its class adds, without writing a row."""
+    return in_client(db, lambda core: table.rows.bindings.for_writing(core.snapshot()))
 
 
 def writer_of(table):

@@ -27,7 +27,7 @@ from tests.support.deployments import deploy, deploy_async
 from tests.support.direct_writes import entry_of, write_pairs
 from tests.support.expiry import Login, at, logins, stored_ids, sweep_keys
 from tests.support.rivals import as_rival
-from tests.support.table_parts import encoded_row, inner_table, row_key_of, row_pairs_of
+from tests.support.table_parts import encoded_row, inner_table, row_key_of, row_pairs_of, store_schema
 from tests.support.two_clients import simulated
 from tests.support.waiting import until
 
@@ -125,6 +125,7 @@ def repair(db, table, row):
 )
 def test_a_time_behind_the_position_is_swept(db, at, options, write):
     table = logins(**options)
+    store_schema(db, table)
     table.sweep(db)
     write(db, table, Login(1, "a", at(-1000)))
     at.now = 100
@@ -153,14 +154,16 @@ def test_only_near_times_leave_notes(db, at):
 @pytest.mark.parametrize("how", ["full", "an hour later"])
 def test_a_sweep_from_the_beginning_finds_the_past_times_that_an_earlier_version_has_written(db, at, how):
     table = logins()
+    store_schema(db, table)
     table.sweep(db)
     write_pairs(db, row_pairs_of(table, Login(1, "a", at(-9 * HOUR))))
     at.now = HOUR + 1 if how == "an hour later" else 1
     assert table.sweep(db, full=how == "full").changed == 1
 
 
-def test_a_class_that_omits_the_expiry_tells_the_next_sweep_of_a_past_time(db, at):
+def test_a_class_that_omits_the_expiry_tells_the_next_sweep_of_a_past_time(db, migrations, at):
     table = logins()
+    deploy(db, migrations, [table])
     table.sweep(db)
     logins(expires=None).put(db, Login(1, "a", at(-9 * HOUR)))
     at.now = 1
@@ -218,8 +221,9 @@ def test_the_sweeps_of_a_year_cross_each_deletion_a_few_times():
 
 
 @pytest.mark.parametrize("count", [1, 5])
-def test_a_row_that_is_extended_during_the_sweep_stays(db, at, count, monkeypatch):
+def test_a_row_that_is_extended_during_the_sweep_stays(db, migrations, at, count, monkeypatch):
     table, older, delete = logins(), logins(expires=None), Writer.delete_expired
+    deploy(db, migrations, [table])
     db.run(table.put_many, [Login(key, str(key), at(-1)) for key in range(count)])
 
     async def extend_meanwhile(self, txn, row_keys):

@@ -31,6 +31,7 @@ from pytikv.model.rows.expiry import time_of
 from pytikv.model.rows.hooks import Pending, WriteHook
 from pytikv.model.schema.catalog.leases import Leases
 from pytikv.model.schema.catalog.links import RESTRICT, Link
+from pytikv.model.schema.catalog.table_catalog import Contradiction
 from pytikv.model.schema.definition.declared import declared_schema, schema_of
 from pytikv.model.schema.definition.fields import records_in
 from pytikv.model.schema.definition.fit import Fit, fit, in_names_of, waiting_rules
@@ -91,23 +92,23 @@ def _compared(
     return own.replace(indexes=table.indexes), view._replace(indexes={**view.indexes, **coded})
 
 
-def _contradiction(declared: StoredSchema, stored: StoredSchema, view: Fit) -> str:
+def _contradiction(declared: StoredSchema, stored: StoredSchema, view: Fit) -> Contradiction | None:
     """Describe a stored rule that deletes data and that the class lacks, or a declared option that has no effect.
 
-    Return "" if there is none, or if the class omits a field. Such a class is a view, and may omit rules too.
+    Return None if there is none, or if the class omits a field. Such a class is a view, and may omit rules too.
     """
     if any(record.omitted for record in records_within([view.record])):
-        return ""
+        return None
     own = in_names_of(declared.replace(indexes={}), stored)
     if stored.expires and not own.expires:
-        return f"is stored with expires={stored.expires!r}, but is declared without it"
+        return Contradiction(f"is stored with expires={stored.expires!r}, but is declared without it")
+    if own.compress and not stored.compress:
+        return Contradiction("is stored without compression, but is declared with compress=True")
     for ref in stored.refs:
         if ref.on_delete != RESTRICT and ref not in own.refs:
             rule = f"a reference of {', '.join(ref.fields)} to {ref.parent!r} with on_delete={ref.on_delete!r}"
-            return f"is stored with {rule}, but is declared without it"
-    if own.compress and not stored.compress:
-        return "is stored without compression, but is declared with compress=True"
-    return ""
+            return Contradiction(f"is stored with {rule}, but is declared without it", is_reference=True)
+    return None
 
 
 def _bound_again[R](declared: Rows[R], schema: StoredSchema) -> Rows[R]:

@@ -68,7 +68,7 @@ def test_tables_that_already_share_an_index_are_read_and_keep_their_entries(db, 
     assert [wallet.select(status=row.status).first(db) for row in rows] == rows
 
     # Reads never write, so other tables know of this one only from its first write on.
-    wallet.delete(db, 9)
+    wallet.put(db, rows[0])
     entries = stored(db, b"idx_")
     db.run(lambda txn: txn.delete(max(entries)))
     with pytest.warns(UserWarning, match="shares its text keys with table 'wallet'"):

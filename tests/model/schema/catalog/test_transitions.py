@@ -19,7 +19,7 @@ from pytikv.model.upkeep.table_job import require
 from tests.support.direct_writes import write_pairs, write_row_only
 from tests.support.dropped_tables import drop_stored_table
 from tests.support.expiry import Clock
-from tests.support.table_parts import catalog_key_of, catalog_of, row_pairs_of, writing_catalog_of
+from tests.support.table_parts import catalog_key_of, catalog_of, row_pairs_of, store_schema, writing_catalog_of
 from tests.support.user_releases import CENTS, NAME, edit_catalog, filled, release
 
 
@@ -203,7 +203,7 @@ def test_a_new_index_of_an_empty_table_needs_a_build_if_a_row_arrives_meanwhile(
     pairs = row_pairs_of(old, old.cls(1))
     during_the_next_wait(monkeypatch, lambda: core_of(db).run(lambda txn: txn.batch_put(pairs)))
     new = release(NAME, index=["name"])
-    new.delete(db, 7)
+    store_schema(db, new)
     assert new.index_states(db) == {"name": "building"}
 
 
@@ -223,7 +223,7 @@ def test_a_drop_takes_the_indexes_out_of_use_first_and_leaves_no_key(db, other):
     assert (list(db.snapshot().scan()), drop_stored_table(db, table)) == ([], None)
     write_row_only(db, table, 1)
     assert drop_stored_table(db, table) == 1
-    table.delete(db, 1)
+    store_schema(db, table)
     assert drop_stored_table(db, table) == 0
 
 

@@ -20,7 +20,7 @@ import functools
 import weakref
 from collections.abc import Callable
 from functools import cached_property
-from typing import Final
+from typing import Final, NamedTuple
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import (
@@ -53,6 +53,13 @@ from pytikv.types import MAX_TIMESTAMP
 _UNMIGRATED: Final = IndexStatus("unmigrated", "an upgrade may change its values in rows that are not converted yet")
 
 
+class Contradiction(NamedTuple):
+    """How a class with all stored fields disagrees with the rules or options of the schema."""
+
+    text: str
+    is_reference: bool = False
+
+
 class Catalog:
     """Checks the reads and writes of one declared table against its catalog row. Threads and tasks may share it.
 
@@ -69,8 +76,7 @@ class Catalog:
         self._make_rules = make_rules
         self.ignored: IgnoredRules | None = None
         """Reports the SQL constraints of the class that the table does not enforce."""
-        self.contradiction = ""
-        """How a class with all stored fields disagrees with the schema's rules or options, or "" if it does not."""
+        self.contradiction: Contradiction | None = None
         self._has_warned = False
         self.record_checks: RecordChecks | None = None
         """Checks each record that is read. It is None unless the class has validators, so other tables pay nothing."""
@@ -158,10 +164,14 @@ class Catalog:
 
         If migrations own the table, they declare it, and every class is only a view.
         """
-        if not self.contradiction or not Leases.of(backend, self.key).latest.row.is_automatic:
+        if self.contradiction is None:
+            return
+        row = Leases.of(backend, self.key).latest.row
+        # A restored copy has the schema of the original table, but takes no part in its references.
+        if not row.is_automatic or (self.contradiction.is_reference and not row.links_of(self._schema.place)):
             return
         if backend.config.strict or not self._has_warned:
-            text = f"table {self._schema.name!r} {self.contradiction}"
+            text = f"table {self._schema.name!r} {self.contradiction.text}"
             error = SchemaError(
                 f"{text}, so nothing was written. Declare the table as it is stored. If the change is intended, it "
                 f"needs a migration: {ADOPT_AND_CHANGE}"
@@ -185,7 +195,7 @@ class Catalog:
         write_plan = self.rules.known_write_plan(view, self.write_plan_of(view))
         if write_plan is None or write_plan.schema != self.declaration.digest:
             return None
-        if self.contradiction:
+        if self.contradiction is not None:
             self.report_contradiction(backend)
         conditions[self] = _WritePlanCondition(self, backend, leases, view, write_plan)
         return write_plan

@@ -46,8 +46,8 @@ def test_a_write_stores_no_reference_for_a_table_with_rows(db, has_schema):
 
 
 @pytest.mark.long(after=1, on_tikv=True)
-def test_a_release_without_the_reference_gets_it_from_the_catalog(db):
-    release("cascade")[1].put(db, Post(1))
+def test_a_release_without_the_reference_gets_it_from_the_catalog(db, migrations):
+    deploy(db, migrations, release("cascade"))
     users, posts = release()
     with db.begin() as txn:
         assert [(link.fields, link.on_delete) for link in write_plan(txn, posts).links] == [(("author",), "cascade")]

@@ -1,6 +1,5 @@
 """What the writes of two releases do while a reference is added, changed or removed."""
 
-import contextlib
 import gc
 
 import pytest
@@ -46,15 +45,15 @@ def test_a_reference_holds_for_all_releases_until_a_migration_removes_it(db, mig
 
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
-    ("on_delete", "error"), [(None, None), ("restrict", ReferenceViolation), ("set_null", SchemaError)]
+    ("on_delete", "error"), [(None, SchemaError), ("restrict", ReferenceViolation), ("set_null", SchemaError)]
 )
-def test_a_release_follows_the_stored_on_delete_or_is_refused(db, on_delete, error):
+def test_a_release_without_the_stored_on_delete_is_refused(db, on_delete, error):
     filled(db, *release("cascade"))
     gc.collect()
     users, _posts = release(on_delete)
-    with pytest.raises(error) if error else contextlib.nullcontext():
+    with pytest.raises(error):
         users.delete(db, 1)
-    assert release()[1].get(db, 1) == (Post(1, 1) if on_delete else None)
+    assert release()[1].get(db, 1) == Post(1, 1)
 
 
 @pytest.mark.long(after=1, on_tikv=True)

@@ -114,8 +114,10 @@ def test_a_reference_that_its_parent_has_lost_is_announced_again(db, migrations)
 
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("on_delete", [None, "cascade"])
-def test_check_lists_orphans_and_leaves_them(db, on_delete):
+def test_check_lists_orphans_and_leaves_them(db, migrations, on_delete):
     users, posts = filled(db, *release("cascade"))
+    if on_delete is None:
+        deploy(db, migrations, [users, posts])
     delete_unawares(db, users, 2)
     report = release(on_delete)[1].check(db, repair=True)
     assert [(one.kind, one.row, one.reason) for one in report.problems] == [
@@ -176,8 +178,10 @@ def test_a_table_that_refers_to_itself_can_be_dropped(db):
 
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("on_delete", [None, "cascade"])
-def test_a_table_is_truncated_only_if_no_other_row_refers_to_it(db, on_delete):
+def test_a_table_is_truncated_only_if_no_other_row_refers_to_it(db, migrations, on_delete):
     filled(db, *release("cascade"))
+    if on_delete is None:
+        deploy(db, migrations, release("cascade"))
     users, posts = release(on_delete)
     with pytest.raises(SchemaError, match=r"'user' was not truncated, .* first empty table 'post'"):
         users.truncate(db)
