@@ -127,8 +127,11 @@ class Test(Condition):
     operands: list[Given]
     operand_type: Type
     is_equality: bool = False
+    is_range: bool = False
 
     def _values(self, model: Model) -> list[Any]:
+        if self.is_range and self.operand_type.name == "enum" and model.has_limit("enums as numbers"):
+            return [model.operand(INT, one.value) for one in self.operands]
         return [model.operand(self.operand_type, one.value) for one in self.operands]
 
     def validate(self, model: Model) -> None:
@@ -260,7 +263,7 @@ def comparison(path: Path, sign: str, operand: Given) -> Condition:
         # In a union, a string is neither less nor greater than a number.
         return isinstance(value, str) == isinstance(bound, str) and COMPARISONS[sign](value, bound)
 
-    return Test(source, path, accepts, [operand], path.type)
+    return Test(source, path, accepts, [operand], path.type, is_range=True)
 
 
 def draw_condition(draw: Draw, *, is_stored: bool = False, depth: int = 0) -> Condition:
@@ -332,7 +335,9 @@ def _contains(draw: Draw, path: Path, operand: Callable[[Type], Given], *, is_st
         element, given = type_.item, operand(type_.item)
     if type_.name == "list" and element.is_scalar and not is_stored and draw.chance(0.2):
         source = f"{path.source}.contains_range({given.source}, None)"
-        return Test(source, path, lambda values, low: any(one >= low for one in values), [given], element)
+        return Test(
+            source, path, lambda values, low: any(one >= low for one in values), [given], element, is_range=True
+        )
     return Test(f"{path.source}.contains({given.source})", path, operator.contains, [given], element)
 
 

@@ -358,7 +358,7 @@ class _Steps:
         other = self._draw.choice([one for one in self._scalars if self._fields[one].family == family])
 
         def meaning(model: Model) -> list[Any]:
-            values = {row[other] for row in inner.matches(model)} - {None}
+            values = {model.operand(self._fields[name], row[other]) for row in inner.matches(model)} - {None}
             return [key for key, row in model.stored.items() if row[name] in values]
 
         source = f"t.select(c.{name}.in_({inner.source}.values({other!r}))).allow_scan().values('id').all(db)"

@@ -98,7 +98,12 @@ class InQuery(Leaf):
         """Convert the subquery's `rows` to the types of the outer fields. Raises RowError."""
         # The two sides of a reference have the same keys, even if only one is an enum, or lacks some members.
         converters = [comparable if self.is_relation else kind.convert for kind in self.kinds]
-        return list(zip(*map(map, converters, zip(*rows, strict=True)), strict=True))
+        columns: list[Iterable[object]] = list(zip(*rows, strict=True))
+        for at, other in enumerate(self.source._value_types() if rows else ()):
+            # The subquery returns what its records hold, such as a wrapper, which the outer field does not know.
+            if other.holder is not None:
+                columns[at] = map(comparable, columns[at])
+        return list(zip(*map(map, converters, columns), strict=True))
 
     def accepts(self, value: object) -> bool:
         raise WrongType(f"the condition on {self.subject.field!r} has a subquery, which works only in a query")
@@ -190,7 +195,7 @@ def _can_probe(condition: InQuery) -> bool:
     for own, other in zip(condition.kinds, source._value_types(), strict=True):
         # Reading converts the subquery's values to the outer type. Probing converts the other way, which is sure to
         # give the same rows only if the types are equal.
-        if own.is_loose or other.is_loose or own.key_classes != other.key_classes:
+        if own.is_loose or other.is_loose or own.key_classes != other.key_classes or own.may_round(other):
             return False
     use = SubqueryUse(condition, is_negated=True)
     probe = use.probe(use.query(), [(None,)] if use.may_have_none() else [])
