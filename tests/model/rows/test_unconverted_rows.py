@@ -3,7 +3,6 @@
 import dataclasses
 import datetime
 import json
-from decimal import Decimal
 from uuid import UUID
 
 import pytest
@@ -102,7 +101,7 @@ def test_repair_moves_a_row_to_its_proper_key(db):
 
 def test_the_row_of_a_pydantic_dataclass_opens_whole(db):
     assert hosts.get(db, 1) == hosts.select(owner=UUID(int=1)).first(db) == HOST
-    assert hosts.update(db, 1, port=Decimal(80)).key == b"\xff"
+    assert hosts.update(db, 1, port=80).key == b"\xff"
     assert hosts.get(db, 1).state == "up"
     assert hosts.check(db).problems == []
 
