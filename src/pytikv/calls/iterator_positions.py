@@ -30,10 +30,12 @@ _FILE_ATTRIBUTES: Final = ("file", "stream", "_file")
 """Where the file wrappers of `tempfile`, aiofiles and the web frameworks keep their file."""
 
 
-@functools.lru_cache(maxsize=256)
-def may_be_source(kind: type) -> bool:
-    """Return False if `watcher_of` finds no source in any instance of a class."""
+def _may_be_source(kind: type) -> bool:
     return issubclass(kind, (Iterator, AsyncIterator)) or _may_wrap_file(kind)
+
+
+may_be_source: Final[Callable[[type], bool]] = functools.lru_cache(maxsize=256)(_may_be_source)
+"""Return False if `watcher_of` finds no source in any instance of a class."""
 
 
 def watcher_of(given: object, *, is_argument: bool) -> Callable[[], bool] | None:
