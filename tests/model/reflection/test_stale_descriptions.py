@@ -116,9 +116,10 @@ def test_no_row_is_hidden_after_an_earlier_version_has_removed_the_expiry(db, tr
 def test_the_expiry_hides_rows_until_a_migration_removes_it(db, migrations):
     table = filled(db, release(UNTIL, expires="until"), 1, until=PAST)
     plain = release(UNTIL)
-    plain.put(db, plain.cls(9))
     assert Table.reflect(db, "user").get(db, 0) is None
     deploy(db, migrations, [table])
+    plain.put(db, plain.cls(9))
+    assert Table.reflect(db, "user").get(db, 0) is None
     deploy(db, migrations, [plain])
     plain.put(db, plain.cls(1, PAST))
     assert Table.reflect(db, "user").get(db, 1) == {"id": 1, "until": PAST}

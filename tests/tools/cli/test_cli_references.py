@@ -73,22 +73,23 @@ def test_a_parent_with_children_is_not_emptied(run, words):
     assert run("table", "query", "owner", "--count").out == "2\n"
 
 
-@pytest.mark.parametrize("module", [__name__, f"{__name__}:UNRELATED"])
-def test_no_command_writes_an_orphan(run, tmp_path, module):
+@pytest.mark.parametrize(("module", "reason"), [(__name__, "table 'owner'"), (f"{__name__}:UNRELATED", "to 'owner'")])
+def test_no_command_writes_an_orphan(run, tmp_path, module, reason):
     (tmp_path / "pets.csv").write_text("id,owner\n7,7\n")
     commands = [("put", "pet", '{"id": 7, "owner": 7}'), ("update", "pet", "1", "--set", "owner=7")]
     for words in (*commands, ("load", "pet", str(tmp_path / "pets.csv"))):
         done = run("table", *words, "--tables", module)
-        assert (done.code > 0, "table 'owner'" in done.err) == (True, True)
+        assert (done.code > 0, reason in done.err) == (True, True)
     assert run("table", "query", "pet", "--json").json_lines() == [{"id": 1, "owner": 1}]
 
 
-def test_a_module_without_the_reference_follows_the_stored_one(run):
+def test_a_module_without_the_stored_cascade_deletes_no_child(run):
     words = "table", "delete", "owner", "1", "--tables", f"{__name__}:UNRELATED"
     done = run(*words)
     assert (done.code, "which also deletes its rows of table 'pet'" in done.err) == (2, True)
-    assert run(*words, "--yes").code == 0
-    assert run("table", "query", "pet", "--count").out == "0\n"
+    done = run(*words, "--yes")
+    assert (done.code > 0, "on_delete='cascade', but is declared without it" in done.err) == (True, True)
+    assert run("table", "query", "pet", "--count").out == "1\n"
 
 
 def test_a_delete_asks_although_a_child_restricts_it_that_the_cascade_removes(run, url):

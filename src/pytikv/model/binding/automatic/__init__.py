@@ -3,7 +3,9 @@
 Every table that this version writes has a stored schema. If no migration has created the table, its first write stores
 an *automatic schema*, which is that of the writer's class. It is enforced for all writers, like the schema of a
 migration. Later classes may add fields with constant defaults, and indexes (`additions`). Any other change needs a
-migration, whose `CreateTable` *adopts* the table.
+migration, whose `CreateTable` *adopts* the table. Until then, a class with all stored fields counts as the table's
+declaration, so it may only read if it lacks a stored rule that deletes data (`Catalog.report_contradiction`). A call
+that would change no row stores nothing (`WritePipeline.rows_for`).
 
 A table has no schema yet if it is new, or if pytikv 0.6 or earlier wrote it. Those versions left *legacy metadata*: a
 *description* of the class, and notes in the catalog row about other classes that have used the table. Reads never
