@@ -147,7 +147,7 @@ def test_a_strict_model_blames_the_named_field(db):
     table = Table("row", Row, key="id")
     table.put(db, Row(id=1, at=OLD, price=1))
     assert table.update(db, 1, price=-2) == Row(id=1, at=OLD, price=0)
-    with pytest.raises(RowError, match=r"field 'price'.*valid integer"):
+    with pytest.raises(RowError, match=r"field 'price'.*contains int"):
         table.update(db, 1, price="3")
 
 
