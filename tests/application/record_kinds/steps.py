@@ -528,6 +528,7 @@ class _Steps:
 
         def meaning(model: Model) -> int:
             if format_ == "parquet":
+                model.variant = model.variant if has_class else model.variant.reflected
                 _refuse_arrow_misfits(model, list(model.stored.values()))
             return len(model.stored)
 
@@ -717,8 +718,15 @@ def _arrow_type(type_: Type) -> str:
     return names.get(type_.family, type_.name)
 
 
+def _is_json_in_arrow(model: Model, type_: Type) -> bool:
+    names = {part.name for part in type_.parts()}
+    is_untyped = "record" in names and model.variant.kind != "protobuf" and model.has_limit("nested fields")
+    return is_untyped or not names.isdisjoint(("Struct", "union"))
+
+
 def _refuse_arrow_misfits(model: Model, rows: list[Row]) -> None:
-    for type_, value in leaves(list_of(model.row), rows):
+    typed = {name: one for name, one in model.row.fields.items() if not _is_json_in_arrow(model, one)}
+    for type_, value in leaves(list_of(record_of(**typed)), rows):
         if getattr(value, "nanos", 0):
             model.refuse_by_limit("nanoseconds")
         if type_.family == "int" and not -(2**63) <= value < 2**63:
