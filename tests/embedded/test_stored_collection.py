@@ -39,7 +39,9 @@ def test_the_round_continues_and_the_life_time_and_the_barrier_apply():
         store.pd.gc_states = type(store.pd.gc_states).load(pairs[b"pd/gc"])
         meta_of(db).write(pairs, sync=True)
         db.run(lambda txn: txn.put(b"z", b""))
-        assert [len(db.mvcc(key).versions) for key in KEYS] == [2] * 5 + [1] * 15
+        # The position lies among the versions of the sixth key, whose timestamps differ from run to run.
+        counts = [len(db.mvcc(key).versions) for key in KEYS]
+        assert (counts[:5], counts[6:]) == ([2] * 5, [1] * 14)
 
         def safe_point_after(days):
             clock.shift(days * DAY)
