@@ -102,13 +102,12 @@ def resolved_hints(arm: Any) -> dict[str, Any]:
     from msgspec import _utils
 
     library: Any = _utils
-    hints: dict[str, Any]
+    annotations_of: Callable[[Any], dict[str, Any]] = library.get_class_annotations
     try:
-        hints = library.get_class_annotations(arm)
+        return annotations_of(arm)
     except AttributeError, ImportError, NameError, TypeError:
         _erase_unstored_types(get_origin(arm) or arm)
-        hints = library.get_class_annotations(arm)
-    return hints
+    return annotations_of(arm)
 
 
 def _erase_unstored_types(cls: Any) -> None:

@@ -131,8 +131,8 @@ def _renamed_members(declaration: Declaration, own: StoredSchema, past: LegacyMe
     if own.codec == "protobuf":
         from pytikv.model.binding.automatic.legacy_messages import described_message_types as types_in
 
-    enums = [arm for arm in reachable(declaration.records.cls) if isinstance(arm, enum.EnumType)]
-    members: list[tuple[str, Any]] = [pair for cls in enums for pair in cls.__members__.items()]
+    enums: list[Any] = [arm for arm in reachable(declaration.records.cls) if isinstance(arm, enum.EnumType)]
+    members = [pair for cls in enums for pair in cls.__members__.items()]
     aliases = [(name, member.value) for name, member in members if isinstance(member.value, int)]
     recorded = [types_in(own, cls) for cls in past.recorded_classes]
     for path in recorded[0]:
