@@ -13,7 +13,7 @@ import functools
 import itertools
 import re
 import unicodedata
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
@@ -74,7 +74,6 @@ class CsvLayout(NamedTuple):
         is_padded: Whether cells have extra spaces around them.
         above: The records above the header, each with its line number.
         quotes: The number of quote characters in the header line.
-        is_bare: Whether the first line has only the names, separators and a line feed, as in our own exports.
     """
 
     delimiter: str
@@ -84,7 +83,6 @@ class CsvLayout(NamedTuple):
     is_padded: bool = False
     above: tuple[tuple[int, Sequence[str]], ...] = ()
     quotes: int = 0
-    is_bare: bool = False
 
 
 def detect_layout(sample: Sequence[str], wanted: ExpectedColumns, delimiters: Sequence[str] = DELIMITERS) -> CsvLayout:
@@ -210,8 +208,7 @@ def _head(sample: Sequence[str], above: int, delimiter: str, wanted: ExpectedCol
             bare = _QUOTED.sub('""', "".join(sample[start:end]))
             is_padded = head.is_padded or f"{delimiter} " in bare
             quotes = sample[start].count('"')
-            is_bare = sample[0] == delimiter.join(head.names) + "\n"
-            return head._replace(is_padded=is_padded, above=tuple(passed), quotes=quotes, is_bare=is_bare)
+            return head._replace(is_padded=is_padded, above=tuple(passed), quotes=quotes)
         if any(head.names):
             passed.append((start + 1, cells))
         start = end
@@ -308,71 +305,3 @@ def letters_of(name: str) -> str:
     """
     folded = unicodedata.normalize("NFC", _normalized(name))
     return "".join(one for one in folded if unicodedata.category(one)[0] in "LMN")
-
-
-# --- stray quotes -----------------------------------------------------------------------------------------------------
-# Detect CSV rows that two stray quotes have merged into one cell.
-#
-# In a file that was written without quoting, one value may begin with a quote and a later one end with an inch mark.
-# That is valid CSV for a single cell with all the lines between them, so it gets a note and not an error.
-
-_MAX_NOTES: Final = 10
-_LINE_END: Final = re.compile(r"\r\n|\r|\n")
-_DIGIT: Final = re.compile(r"\d")
-
-
-def noting_stray_quotes(chunks: Iterable[Chunk | BadRow], delimiter: str, note: Note) -> Iterator[Chunk | BadRow]:
-    """Pass on the chunks of a file, and note each multi-line cell whose lines look like separate rows."""
-    count = 0
-    for chunk in chunks:
-        for first, last in _merged_line_ranges(chunk, delimiter):
-            count += 1
-            if count <= _MAX_NOTES:
-                note(
-                    f"lines {first} to {last} look like rows, but a quote in the first and one in the last join them "
-                    "into one: if these quotes are text, double them and put their cells in quotes"
-                )
-        yield chunk
-    if count > _MAX_NOTES:
-        note(f"in total, {count:,} cells have lines that look like rows")
-
-
-def _merged_line_ranges(chunk: Chunk | BadRow, delimiter: str) -> Iterator[tuple[int, int]]:
-    """Yield the first and the last line number of each cell that seems to contain several rows."""
-    # A record that spans several lines is always alone in its chunk.
-    if isinstance(chunk, BadRow) or len(chunk[0]) != 1:
-        return
-    (end,), (cells,) = chunk
-    breaks = len(_LINE_END.findall(delimiter.join(cells)))
-    if not breaks:
-        return
-    first = end - breaks
-    for at, cell in enumerate(cells):
-        lines = _LINE_END.split(cell)
-        last = first + len(lines) - 1
-        if last > first and _are_rows(lines, cells, at, delimiter):
-            yield first, last
-        first = last
-
-
-def _are_rows(lines: Sequence[str], cells: Sequence[str], at: int, delimiter: str) -> bool:
-    """Return True if `lines`, the content of `cells[at]`, would be valid rows if the cell's quotes were ignored."""
-    # Two merged rows put at least a whole row's separators into the cell. This cheap test avoids the copies below.
-    if cells[at].count(delimiter) < len(cells) - 1:
-        return False
-    rows = [line.split(delimiter) for line in lines]
-    rows[0] = [*cells[:at], *rows[0]]
-    rows[-1] = [*rows[-1], *cells[at + 1 :]]
-    is_numbered = at > 0 and cells[0].isdigit()
-    fits = [_fits(row, len(cells), is_numbered=is_numbered) for row in rows if any(row)]
-    if len(fits) < 2:
-        return False
-    # A file without quoting may also have short rows, or separators within values, so not every row has to fit.
-    return (fits[0] and fits[-1]) or fits.count(True) > fits.count(False)
-
-
-def _fits(row: Sequence[str], width: int, *, is_numbered: bool) -> bool:
-    # A line of prose may have the right number of commas, but seldom has an id before the first one.
-    if is_numbered and row[0] and not _DIGIT.search(row[0]):
-        return False
-    return len(row) >= width and not any(row[width:])

@@ -24,6 +24,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple, TextIO
 
 from pytikv.errors import InvalidArgument
+from pytikv.files.stray_quotes import may_be_joined
 
 _CHUNK_LINES: Final = 256
 FILE_NULLS: Final = frozenset(("", "NULL", r"\N"))
@@ -266,6 +267,7 @@ class CsvRecords:
         is_padded: Whether to strip spaces from the cells.
         nulls: The null markers. If quoted, these and the empty string are returned as `QuotedText`.
         is_pipe: Whether to yield each record before reading the next line, which may block.
+        trusts_quotes: Whether quotes always enclose a cell. If not, a record that they may have joined is a bad row.
     """
 
     lines: Iterator[str]
@@ -277,6 +279,7 @@ class CsvRecords:
     is_padded: bool = False
     nulls: frozenset[str] = frozenset()
     is_pipe: bool = False
+    trusts_quotes: bool = False
     header: HeaderMatcher = dataclasses.field(default_factory=lambda: HeaderMatcher(()))
 
     def __post_init__(self) -> None:
@@ -350,6 +353,8 @@ class CsvRecords:
             yield BadRow(self.line, REORDERED_HEADER if self._order else REPEATED_HEADER)
         elif not (self.header.width if self._order else self.min_width) <= len(cells) <= width:
             yield BadRow(self.line, f"{len(cells)} fields, but the header has {width}")
+        elif len(lines) > 1 and not self.trusts_quotes and may_be_joined(cells, "".join(lines), self.delimiter):
+            yield BadRow(self.line, f"lines {self.line - len(lines) + 1} to {self.line} {_JOINED}")
         else:
             cells = self._with_nulls(cells, lines)
             if self.is_padded:
@@ -374,6 +379,10 @@ class CsvRecords:
 
 _END_OF_DATA: Final = "unexpected end of data"  # message of the csv module
 _OPEN_QUOTE: Final = "a quote is opened here and not closed at the end of the cell"
+_JOINED: Final = (
+    "look like rows, but a quote in the first and one in the last join them into one. If these quotes are text, double "
+    "them and put their cells in quotes. If they enclose one cell, pass format='csv' and pass escapes='none'"
+)
 
 
 def _cut_off(line: int, sign: str) -> InvalidArgument:

@@ -2,7 +2,8 @@
 
 A cell is quoted if it is blank or contains the separator, a quote or a line end. If a file has nulls, texts that look
 like null are quoted too, so that pytikv and PostgreSQL can distinguish them. With `\\N` as null, so are texts with a
-backslash. A row with the names of the columns has its first cell quoted, which tells it from a second header.
+backslash. A row with the names of the columns has its first cell quoted, which tells it from a second header. A
+row with a cell whose lines look like rows has its other cells quoted too, which tells it from stray quotes.
 """
 
 from __future__ import annotations
@@ -14,7 +15,8 @@ from typing import Final
 from pytikv.errors import InvalidArgument
 from pytikv.files.csv_layout import DELIMITERS
 from pytikv.files.csv_rows import FILE_NULLS, HeaderMatcher
-from pytikv.files.formulas import escape_formula, is_formula
+from pytikv.files.formulas import escape_formula, has_formula
+from pytikv.files.stray_quotes import may_be_joined
 
 
 class _ByName(str):
@@ -58,7 +60,7 @@ class CsvWriter:
             special += ",;\t"
         self._special = frozenset(special)
         self._must_quote = re.compile(f"[{re.escape(special)}]").search
-        self._delimiter = delimiter
+        self.delimiter = delimiter
         self._null = null or ""
         self._nulls = frozenset[str]() if null is None else FILE_NULLS | {null}
         self._mark = mark if spreadsheet else None
@@ -74,9 +76,9 @@ class CsvWriter:
 
         With tabs and `\\N`, the names are quoted, so that a load does not mistake the file for a database dump.
         """
-        is_like_dump = (self._delimiter, self._null) == ("\t", r"\N") and len(names) > 1
+        is_like_dump = (self.delimiter, self._null) == ("\t", r"\N") and len(names) > 1
         cells = [_quoted(name) if is_like_dump else self._cell(name, len(names) == 1) for name in names]
-        line = self._delimiter.join(cells) + "\n"
+        line = self.delimiter.join(cells) + "\n"
         self._header = HeaderMatcher(names, line.count('"'))
         return line
 
@@ -95,7 +97,16 @@ class CsvWriter:
             written[key[0]] = "NULL"
         if self._header.is_spelled_by(written):
             written = self._unlike_header(written)
-        return self._delimiter.join(written) + "\n"
+        line = self.delimiter.join(written)
+        if ("\n" in line or "\r" in line) and may_be_joined(self._as_read(written), line, self.delimiter):
+            line = self.delimiter.join(self._all_quoted(written))
+        return line + "\n"
+
+    def _as_read(self, written: Sequence[str]) -> list[str]:
+        return [cell.strip('"') for cell in written]
+
+    def _all_quoted(self, written: Sequence[str]) -> list[str]:
+        return [cell if cell in self._nulls or cell.startswith('"') else _quoted(cell) for cell in written]
 
     def _may_need_quotes(self, cells: Sequence[str | None]) -> bool:
         """Return True if a cell has a special character or looks like null. This is faster than a test of each cell."""
@@ -111,11 +122,11 @@ class CsvWriter:
     def _cell(self, text: str | None, is_alone: bool) -> str:
         if text is None:
             return self._null
-        # Most cells begin with a letter or a digit, so they are neither formulas nor blank.
-        if text[:1].isalnum() and not is_alone:
-            return _quoted(text) if text in self._nulls or self._must_quote(text) else text
+        # Most cells begin with a letter or a digit and have no separator, so they are neither formulas nor blank.
+        if text[:1].isalnum() and not is_alone and ";" not in text and not self._must_quote(text):
+            return _quoted(text) if text in self._nulls else text
         if self._mark is None:
-            self.formulas += is_formula(text)
+            self.formulas += has_formula(text)
         elif (safe := self._mark(text)) != text:
             text = safe
             self.formulas += 1

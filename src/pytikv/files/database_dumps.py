@@ -65,7 +65,9 @@ def converted(source: Source, dialect: Dialect | None, given: DialectOptions) ->
         return source
     reopen = source.again
     again = None if reopen is None else lambda: converted(reopen(), dialect, given)
-    plain = dataclasses.replace(source, again=again, may_escape_quotes=False)
+    # The conversion of a dump writes its own quotes. For plain CSV, the user has to vouch for them.
+    trusts_quotes = dialect is not None or given.format == "csv"
+    plain = dataclasses.replace(source, again=again, may_escape_quotes=False, trusts_quotes=trusts_quotes)
     if dialect is not None:
         plain.convert = lambda lines: csv_lines(lines, dialect, has_header=given.has_header)
         plain.delimiter, plain.null = dialect.delimiter, dialect.null

@@ -80,33 +80,18 @@ def choose_dialect(files: Sequence[DumpEvidence], given: DialectOptions, note: N
     return None
 
 
-def choose_dialects(files: Sequence[DumpEvidence], given: DialectOptions, note: Note) -> dict[str, Dialect | None]:
-    """Return the dialect of each file by its name, or None for plain CSV.
+def common_dialect(files: Sequence[DumpEvidence], given: DialectOptions) -> Dialect | None:
+    """Return the dialect that files with one separator would have if the same database had written them all, or None.
 
-    If one file is certainly a dump, the files that are consistent with it get its dialect. The others are judged
-    without it.
+    No file is read in that dialect. A load only stops if it would give a file other values than its own.
+    Raises InvalidArgument.
     """
-    dump = None if given.escapes else next((file for file in files if _certain_dialect([file], given)), None)
-    others = {file.name: file for file in files if dump and not _fits(file, dump, given)}
-    alike = [file for file in files if file.name not in others]
-    dialect = choose_dialect(alike, given, note)
-    chosen: dict[str, Dialect | None] = dict.fromkeys([file.name for file in alike], dialect)
-    if dump is None:
-        return chosen
-    if place := _first(alike, lambda file: 0 if _certain_dialect([file], given) else file.escape):
-        note(
-            f"{place} is unescaped like {dump.name}, which is a database dump: if another program wrote it, load the "
-            "files separately"
-        )
-    if others:
-        advice = "pass escapes='backslash'" if dialect and dialect.has_quotes else "pass format='dump'"
-        more = f" (such files: {len(others):,})" if len(others) > 1 else ""
-        note(
-            f"{dump.name} is read as the dump of a database, but {next(iter(others))} is not{more}, because of its "
-            f"quotes or backslashes: if all files are dumps, {advice}"
-        )
-        chosen |= choose_dialects(list(others.values()), given, note)
-    return chosen
+    if given.escapes:
+        return choose_dialect(files, given, lambda _: None)
+    dumps = [file for file in files if _certain_dialect([file], given)]
+    if not dumps:
+        return None
+    return _certain_dialect(files, given) or _certain_dialect(dumps[:1], given)
 
 
 def refuse_text_dump(stream: DumpEvidence, given: DialectOptions) -> None:
@@ -137,14 +122,6 @@ def _certain_dialect(files: Sequence[DumpEvidence], given: DialectOptions) -> Di
         return _detected(files, given, lambda _: None)
     except InvalidArgument:
         return None
-
-
-def _fits(file: DumpEvidence, dump: DumpEvidence, given: DialectOptions) -> bool:
-    alone, together = _certain_dialect([dump], given), _certain_dialect([dump, file], given)
-    if alone is None or together is None or alone.has_quotes != together.has_quotes:
-        return False
-    # With quotes, `INTO OUTFILE` encloses every string, so an escape outside of quotes points to another writer.
-    return not (alone.has_quotes and file.bare_escape) or _certain_dialect([file], given) is not None
 
 
 def _first(files: Sequence[DumpEvidence], line_of: Callable[[DumpEvidence], int]) -> str:
@@ -204,8 +181,7 @@ def _detected(files: Sequence[DumpEvidence], given: DialectOptions, note: Note) 
 def _text_dump(files: Sequence[DumpEvidence], given: DialectOptions, note: Note) -> Dialect | None:
     quoted = _first(files, lambda file: file.quoted)
     if not quoted:
-        subject = "the file is" if len(files) == 1 else "the files are"
-        note(rf"{subject} read as the text dump of a database: \N is null, and \t, \n and \\ are unescaped")
+        note(r"the file is read as the text dump of a database: \N is null, and \t, \n and \\ are unescaped")
         if _fit_outfile(files) and (opened := _first(files, lambda file: file.opened)):
             note(f"the quote in {opened} is read as text{_AS_OUTFILE}")
         return DUMP

@@ -4,6 +4,10 @@ A spreadsheet runs a cell that begins with `=`, `+`, `-` or `@` as a formula, wh
 before the cell prevents that. Source: OWASP, "CSV Injection".
 
 A value that already has apostrophes before a formula gets one more, so that a load can always remove exactly one.
+
+In many countries, a spreadsheet splits a line at semicolons. It then ignores the quotes around a cell of a file with
+commas, so a formula can also begin inside a value, after a semicolon or a line break. Such a formula gets the mark `~'`
+by the same rule. An apostrophe alone would not do, because other files have texts such as `'+';'-'`.
 """
 
 from __future__ import annotations
@@ -16,6 +20,13 @@ from pytikv.files.csv_rows import BadRow, Chunk, Note, QuotedText
 
 _FORMULA: Final = re.compile(r"\s*[=+\-@]")
 _NUMBER: Final = re.compile(r"[+-](?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][+-]?[0-9]+)?")
+_MARK: Final = "~'"
+_SPLIT: Final = r"(?<=[;\r\n])"
+# The quotes of a value are doubled in the file, and a spreadsheet reads the first two as an empty quoted string.
+_INNER: Final = rf'(?!{_NUMBER.pattern}(?:[;\r\n]|\Z))(?:[^\S\r\n]|")*+[=+\-@]'
+_INNER_FORMULA: Final = re.compile(rf"{_SPLIT}(?={_INNER}).")
+_BEFORE_MARKS: Final = re.compile(rf"{_SPLIT}(?=(?:{_MARK})*+{_INNER})")
+_FIRST_MARK: Final = re.compile(rf"{_SPLIT}{_MARK}(?=(?:{_MARK})*+{_INNER})")
 _TO_KEEP: Final = "to keep it, pass spreadsheet=False"
 
 
@@ -24,22 +35,35 @@ def is_formula(text: str) -> bool:
     return _FORMULA.match(text) is not None and _NUMBER.fullmatch(text) is None
 
 
-def escape_formula(text: str) -> str:
-    """Put an apostrophe before `text` if it is a formula, or a formula after apostrophes.
+def has_formula(text: str) -> bool:
+    """Return True if `text` is a formula, or has one after a semicolon or a line break."""
+    return is_formula(text) or _INNER_FORMULA.search(text) is not None
 
-    >>> [marked(text) for text in ("=A1", "'=A1", "'t Hooft", "-5")]
-    ["'=A1", "''=A1", "'t Hooft", '-5']
+
+def escape_formula(text: str) -> str:
+    """Put an apostrophe before `text` if it is a formula or a formula after apostrophes, and mark those inside it.
+
+    >>> [escape_formula(text) for text in ("=A1", "'=A1", "'t Hooft", "-5", "sum;=A1")]
+    ["'=A1", "''=A1", "'t Hooft", '-5', "sum;~'=A1"]
     """
-    return "'" + text if is_formula(text.lstrip("'")) else text
+    if is_formula(text.lstrip("'")):
+        text = "'" + text
+    return _BEFORE_MARKS.sub(_MARK, text)
 
 
 def hex_escape_formula(text: str) -> str:
-    r"""Escape the first character of a formula as `\xNN`. Use it for the output of `escape`; `unescape` undoes both.
+    r"""Escape the first character of each formula as `\xNN`. Use it for the output of `escape`; `unescape` undoes both.
 
-    >>> print(escaped("=A1"))
-    \x3dA1
+    >>> print(hex_escape_formula("=A1;=B2"))
+    \x3dA1;\x3dB2
     """
-    return f"\\x{ord(text[0]):02x}{text[1:]}" if is_formula(text) else text
+    if is_formula(text):
+        text = _in_hex(text[0]) + text[1:]
+    return _INNER_FORMULA.sub(lambda match: _in_hex(match[0]), text)
+
+
+def _in_hex(character: str) -> str:
+    return "".join(f"\\x{byte:02x}" for byte in character.encode())
 
 
 def unescape_formulas(chunks: Iterable[Chunk | BadRow], nulls: frozenset[str], note: Note) -> Iterator[Chunk | BadRow]:
@@ -51,7 +75,7 @@ def unescape_formulas(chunks: Iterable[Chunk | BadRow], nulls: frozenset[str], n
     for chunk in chunks:
         if not isinstance(chunk, BadRow) and "'" in "".join(map("".join, chunk[1])):
             for line, cells in zip(*chunk, strict=True):
-                plain = [_unescape_formula(cell, nulls) if cell[:1] == "'" else cell for cell in cells]
+                plain = [_unescape_formula(cell, nulls) if "'" in cell else cell for cell in cells]
                 if not is_reported and plain != cells:
                     note(f"from line {line} on, an apostrophe before a formula is removed: {_TO_KEEP}")
                     is_reported = True
@@ -61,7 +85,9 @@ def unescape_formulas(chunks: Iterable[Chunk | BadRow], nulls: frozenset[str], n
 
 def _unescape_formula(cell: str, nulls: frozenset[str]) -> str:
     is_null = type(cell) is str and cell in nulls
-    if is_null or not is_formula(cell.lstrip("'")):
+    if is_null:
         return cell
-    text = cell[1:]
+    text = _FIRST_MARK.sub("", cell)
+    if text.startswith("'") and is_formula(text.lstrip("'")):
+        text = text[1:]
     return QuotedText(text) if text in nulls else text

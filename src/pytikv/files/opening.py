@@ -43,6 +43,7 @@ class Source:
         convert: Converts the lines of a database dump to plain CSV.
         delimiter: The separator, if the input is a database dump. Otherwise None.
         is_null_assumed: Whether `null` is only the default of the format.
+        trusts_quotes: Whether quotes always enclose a cell, so that the lines need no check for stray quotes.
     """
 
     text: io.TextIOWrapper
@@ -56,6 +57,7 @@ class Source:
     convert: Callable[[Iterator[str]], Iterator[str]] = iter
     delimiter: str | None = None
     is_null_assumed: bool = False
+    trusts_quotes: bool = False
 
     def lines(self) -> Iterator[str]:
         """Return an iterator over the lines. An overlong line raises InvalidArgument before all of it is in memory."""

@@ -30,7 +30,6 @@ from pytikv.files.csv_layout import (
     join_names,
     layout_without_header,
     match_names,
-    noting_stray_quotes,
     without_separator_lines,
     without_unexpected_header,
 )
@@ -264,14 +263,12 @@ def read_csv(
         is_padded=head.is_padded,
         nulls=nulls,
         is_pipe=opened.again is None,
+        trusts_quotes=opened.trusts_quotes,
         header=HeaderMatcher(head.names, head.quotes),
     )
     chunks = without_separator_lines(records.chunks(), "".join(sample[:1]))
     if columns and not after_line:
         chunks = without_unexpected_header(chunks, columns)
-    # A converted dump cannot have stray quotes, because the conversion has written its quotes.
-    if opened.delimiter is None:
-        chunks = noting_stray_quotes(chunks, head.delimiter, note)
     if opened.is_null_assumed:
         chunks = _noting_null_word(chunks, note)
     return head, chunks

@@ -20,6 +20,7 @@ from pytikv.files.csv_layout import (
     CsvLayout,
     ExpectedColumns,
     detect_sheet_layout,
+    join_names,
     match_names,
     without_unexpected_header,
 )
@@ -131,13 +132,17 @@ def read_sheet(
             finder.check_extents(file)
             file.seek(0)
         book = library.CalamineWorkbook.from_filelike(file)
-        with_cells = (one for one in book.sheets_metadata if one.typ != library.SheetTypeEnum.ChartSheet)
+        with_cells = [one for one in book.sheets_metadata if one.typ != library.SheetTypeEnum.ChartSheet]
         visible = [one.name for one in with_cells if one.visible == library.SheetVisibleEnum.Visible]
+        hidden = [one.name for one in with_cells if one.name not in visible]
         names = visible if sheet is None else [_named(book.sheet_names, str(sheet))]
         if format in ("xlsx", "xlsb"):
             finder.check_extents(file, names)
         sheets = (book.get_sheet_by_name(one, load_merged_cells=False) for one in names)
-        cells = _only_sheet(sheets, wanted, columns, note)
+        filled = [one for one in sheets if one.start is not None]
+        if sheet is None and hidden and not _fitting(filled, wanted, columns):
+            raise _hidden_sheets_error(hidden, wanted)
+        cells = _only_sheet(filled, wanted, columns, note)
         corrections = Corrections(finder.find(file, cells))
     if columns:
         head = CsvLayout("", tuple(columns), tuple(columns))
@@ -172,19 +177,16 @@ def _named(names: Sequence[str], sheet: str) -> str:
     raise InvalidArgument(f"no sheet {sheet!r}; the sheets are: {', '.join(names)}")
 
 
-def _only_sheet(sheets: Iterator[Any], wanted: ExpectedColumns, columns: Sequence[str] | None, note: Note) -> Any:
+def _only_sheet(filled: Sequence[Any], wanted: ExpectedColumns, columns: Sequence[str] | None, note: Note) -> Any:
     """Return the only sheet with the required columns. Raises InvalidArgument if there are several.
 
     If no sheet has them, return the first, so that the caller can report the missing columns.
     """
-    filled = [one for one in sheets if one.start is not None]
     if not filled:
         raise InvalidArgument("the sheet is empty: its first row must name the columns")
     if len(filled) == 1:
         return filled[0]
-    as_spelled, respelled = wanted.searches()
-    fitting = [one for one in filled if columns or _has_header(one, as_spelled)]
-    fitting = fitting or [one for one in filled if _has_header(one, respelled)]
+    fitting = _fitting(filled, wanted, columns)
     if len(fitting) > 1:
         names = ", ".join(repr(one.name) for one in fitting)
         raise InvalidArgument(f"the rows may be in any of the sheets {names}: pass sheet=...")
@@ -192,6 +194,20 @@ def _only_sheet(sheets: Iterator[Any], wanted: ExpectedColumns, columns: Sequenc
     others = ", ".join(repr(one.name) for one in filled if one is not chosen)
     note(f"only the sheet {chosen.name!r} is read, not {others}")
     return chosen
+
+
+def _fitting(sheets: Sequence[Any], wanted: ExpectedColumns, columns: Sequence[str] | None) -> list[Any]:
+    """Return the sheets that have the wanted columns. Other spellings count only if no sheet has the exact ones."""
+    as_spelled, respelled = wanted.searches()
+    fitting = [one for one in sheets if columns or _has_header(one, as_spelled)]
+    return fitting or [one for one in sheets if _has_header(one, respelled)]
+
+
+def _hidden_sheets_error(hidden: Sequence[str], wanted: ExpectedColumns) -> InvalidArgument:
+    return InvalidArgument(
+        f"no visible sheet has the columns {join_names(wanted.required or wanted.known)}, but the workbook has the "
+        f"hidden sheets {join_names(hidden)}: to read one of them, pass sheet=..."
+    )
 
 
 def _has_header(cells: Any, wanted: ExpectedColumns) -> bool:

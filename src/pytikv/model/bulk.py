@@ -193,7 +193,7 @@ def load(
         escapes: "backslash" if a backslash begins an escape, as in MySQL's CSV, or "none". None: detected.
         encoding: Character encoding, such as "cp1252" or "utf-16". None: UTF-8, with or without a BOM.
         decimal: Decimal mark, `.` or `,`. None: detected per column.
-        date_format: `DD/MM/YYYY` or `MM/DD/YYYY`. None: detected per column.
+        date_format: `DD/MM/YYYY` or `MM/DD/YYYY`, or with `YY` for the years 1969 to 2068. None: detected per column.
         time_zone: Zone of the times that name none: `Europe/Berlin`, `+01:00`. Without one, they cannot be in keys.
         sheet: Name or number (from 1) of the sheet in a workbook. None: the only one with the needed columns.
         spreadsheet: Whether to remove the apostrophe that `export` puts before a formula in CSV.

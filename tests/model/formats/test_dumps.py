@@ -208,7 +208,7 @@ def test_an_array_needs_one_type_for_its_items(hint):
 
 def write(folder, *texts, suffix="csv"):
     for number, text in enumerate(texts):
-        (folder / f"{number}.{suffix}").write_text(text)
+        (folder / f"{number}.{suffix}").write_text(text, "utf-8")
     return folder
 
 
@@ -221,11 +221,14 @@ ALIKE = {
 
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("case", ALIKE)
-def test_a_later_file_shows_how_an_ambiguous_one_is_written(db, notes, tmp_path, case):
+def test_a_file_takes_no_notation_from_its_neighbour(db, notes, tmp_path, case):
     *texts, first = ALIKE[case]
-    report = load(db, notes, write(tmp_path, *texts, suffix="jsonl" if case == "json" else "csv"))
-    assert (report.rows, notes.get(db, 1)) == (2, first)
-    assert re.search(r" 0\.\w+.* 1\.\w+: .*separately", "\n".join(report.notes))
+    folder = write(tmp_path, *texts, suffix="jsonl" if case == "json" else "csv")
+    option, value = ("date_format", "MM/DD/YYYY") if case == "dates" else ("decimal", "comma")
+    with pytest.raises(InvalidArgument, match=rf"0\.\w+: .*ambiguous.*{option}="):
+        load(db, notes, folder)
+    assert notes.select().count(db) == 0
+    assert (load(db, notes, folder, **{option: value}).rows, notes.get(db, 1)) == (2, first)
 
 
 @pytest.mark.long
@@ -234,7 +237,7 @@ def test_workers_read_the_files_alike(new_place, notes, tmp_path, monkeypatch, i
     if is_large:
         monkeypatch.setattr(parallel_load, "_CALLER_BYTES", 0)
         monkeypatch.delattr(PartReader, "_prescan_here")
-    write(tmp_path, "id\ttext\tprice\n1\ta\t1,250\n", "id\ttext\tprice\n2\t\\N\t2,5\n")
+    write(tmp_path, "id\ttext\tprice\n1\ta\t1,25\n", "id\ttext\tprice\n2\t\\N\t2,5\n")
     with TransactionClient.connect(new_place("served v2").url) as db:
         load(db, notes, tmp_path, executor=Elsewhere())
         assert notes.get(db, 1) == Note(1, "a", Decimal("1.25"))
@@ -246,9 +249,7 @@ APART = {
     "marks": {"a.csv": "id;price\n1;1.250\n2;1.5\n", "b.csv": "id;price\n3;2,5\n"},
     "another column": {"a.csv": "id;price\n1.0;1.250\n", "b.csv": "id;price\n2;3,5\n"},
     "orders": {"a.csv": "id,day\n1,03/04/2026\n2,03/25/2026\n", "b.csv": "id,day\n3,03/04/2026\n4,25/03/2026\n"},
-    "quotes": {"a.tsv": "id\ttext\n1\t\\N\n2\ta\\nb\n", "b.tsv": 'id\ttext\n3\t"Rain"\n'},
     "paths": {"a.tsv": "id\ttext\n1\t\\N\n2\ta\\nb\n", "b.tsv": "id\ttext\n3\tC:\\windows\n"},
-    "bare escapes": {"a.csv": 'id,text\n1,"24\\" wide"\n', "b.csv": "id,text\n2,\\\\server\n"},
 }
 
 
@@ -257,10 +258,8 @@ APART = {
 def test_files_of_different_programs_are_read_as_they_are_alone(db, notes, tmp_path, case):
     for name, text in APART[case].items():
         (tmp_path / name).write_text(text)
-    said = "\n".join(load(db, notes, tmp_path).notes)
+    load(db, notes, tmp_path)
     assert notes.select().all(db) == [row for name in APART[case] for row in read(tmp_path / name)[0]]
-    if case not in ("separators", "formats", "another column"):
-        assert re.search(r"a\..sv.* b\..sv", said)
 
 
 @pytest.mark.parametrize(
@@ -269,6 +268,8 @@ def test_files_of_different_programs_are_read_as_they_are_alone(db, notes, tmp_p
         ("id,day\n1,03/25/2026\n", "id,day\n2,03/04/2026\n", "id,day\n3,25/03/2026\n"),
         ("id,day\n1,03/25/2026\n", "id,day\n2,03.04.2026\n"),
         ("id,price\n1,1.5\n", "id;price\n2;1,250\n"),
+        ("id,price\n1,$1.50\n", "id,price\n2,2.50 €\n"),
+        ('id,text\n1,"24\\" wide"\n', "id,text\n2,\\\\server\n"),
     ],
 )
 def test_a_file_that_stays_ambiguous_is_refused_before_the_first_write(db, notes, tmp_path, texts):

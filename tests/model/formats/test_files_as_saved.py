@@ -240,7 +240,7 @@ def test_a_dump_can_be_named(db: Any, tmp_path: Path) -> None:
 
 
 def test_a_null_within_a_quoted_cell_makes_no_dump(db: Any, tmp_path: Path) -> None:
-    rows, _ = loaded(db, TABLES["Order"], tmp_path / "x.tsv", 'id\tname\n1\t"pasted:\n7\t\\N\n8\tx"\n')
+    rows, _ = loaded(db, TABLES["Order"], tmp_path / "x.tsv", 'id\tname\n"1"\t"pasted:\n7\t\\N\n8\tx"\n')
     assert [row.name for row in rows] == ["pasted:\n7\t\\N\n8\tx"]
 
 
@@ -414,3 +414,35 @@ def test_a_column_has_one_decimal_mark_in_every_source(
     else:
         assert [float(row.amount) for row in rows] == amounts
         assert {row.share for row in rows} <= {1.234, None}
+
+
+SIGNS = ["{}", "${}", "{} €", "R$ {}", "{}\u00a0₽", "£{}"]
+DAYS = {"%Y-%m-%d": None, "%Y.%m.%d.": None, "%Y. %m. %d.": None, "%d.%m.%Y.": "DD.MM.YYYY", "%d.%m.%y": "DD.MM.YY"}
+ENTRIES = st.tuples(
+    st.none() | st.decimals(-(10**7), 10**7, places=2),
+    st.none() | st.dates(datetime.date(1969, 1, 1), datetime.date(2068, 12, 31)),
+    st.none() | st.times(),
+)
+
+
+@given(
+    st.sampled_from(list(TABLES)),
+    st.lists(ENTRIES, min_size=1, max_size=5),
+    st.tuples(st.sampled_from(SIGNS), st.sampled_from(list(DAYS)), st.sampled_from([",.", ".,"]), st.integers(0, 16)),
+)
+def test_the_statement_of_a_bank_gives_its_entries(tmp_path_factory, kind, entries, notation):
+    sign, day_format, marks, width = notation
+    lines, expected = ["id;amount;ordered;updated"], []
+    for number, (amount, day, time) in enumerate(entries):
+        moment = day and time and datetime.datetime.combine(day, time, datetime.UTC)
+        cells = [
+            "" if amount is None else sign.format(f"{amount:,}".translate(str.maketrans(",.", marks))),
+            day.strftime(day_format) if day else "",
+            moment.strftime("%Y-%m-%d %H:%M:%S.%f UTC") if moment else "",
+        ]
+        lines.append(";".join([str(number), *(cell.rjust(width) for cell in cells)]))
+        expected.append((amount, day, moment))
+    path = tmp_path_factory.mktemp("bank") / "statement.csv"
+    with pytikv.connect("embedded://:memory:") as db:
+        rows, _ = loaded(db, TABLES[kind], path, "\n".join(lines) + "\n", date_format=DAYS[day_format])
+    assert [(row.amount, row.ordered, row.updated) for row in rows] == expected

@@ -1,4 +1,4 @@
-"""A load of a folder stops before its first write if a file's values would differ from those that it has alone."""
+"""A load of a folder stops before its first write if its neighbours' notation would give a file other values."""
 
 import dataclasses
 import tempfile
@@ -31,6 +31,7 @@ CASES = {
     "number": (COMMA, "id|kg\n2|9.876\n", "kg", {"decimal": "comma"}),
     "escape": (DUMP, "id\tnote\n2\t876\\new\n", "note", {"format": "dump"}),
     "empty cell": (DUMP, "note\tid\n\t2\n", "note", {"format": "dump"}),
+    "quotes": (DUMP, 'id\tnote\n2\t"876"\n', "note", {"format": "dump"}),
     "quoted escape": (OUTFILE, 'id,name\n2,"876\\\\b"\n', "name", {"format": "csv", "escapes": "backslash"}),
     "null": (OUTFILE, "id,note\n2,NULL\n", "note", {"format": "csv", "escapes": "backslash", "null": "\\N"}),
 }
@@ -75,7 +76,7 @@ def test_a_file_has_the_same_values_as_alone_or_the_load_stops(neighbour, cells)
         try:
             load(db, items, folder, **options)
         except pytikv.InvalidArgument as error:
-            assert "would be read differently" in str(error)  # noqa: PT017 (the load need not raise)
+            assert "may be misread" in str(error)  # noqa: PT017 (the load need not raise)
         assert items.get(db, 2) == alone
 
 

@@ -229,20 +229,49 @@ class Parcel:
     kg: Decimal
 
 
-def test_an_export_with_semicolons_is_as_ambiguous_as_any_such_file(db, saved, tmp_path):
+def test_an_export_with_semicolons_has_no_ambiguous_number(db, saved, tmp_path):
     parcels, copies = Table("parcel", Parcel, key="id"), Table("copy", Parcel, key="id")
-    parcels.put(db, Parcel(1, Decimal("1.250")))
+    weights = ["1.250", "-141.264", "0.125", "1250.000"]
+    parcels.put_many(db, [Parcel(id, Decimal(kg)) for id, kg in enumerate(weights)])
     export(db, parcels, tmp_path / "out.csv", delimiter=";")
-    for path in (tmp_path / "out.csv", saved("id;kg\r\n1;1.250\r\n")):
-        with pytest.raises(InvalidArgument, match=r"semicolons.*decimal='point'"):
-            load(db, copies, path)
-    load(db, copies, tmp_path / "out.csv", decimal="point")
-    assert rows_of(db, copies) == rows_of(db, parcels)
+    assert load(db, copies, tmp_path / "out.csv").notes == []
+    assert [str(row.kg) for row in rows_of(db, copies)] == weights
+    with pytest.raises(InvalidArgument, match=r"semicolons.*decimal='point'"):
+        load(db, copies, saved("id;kg\n1;1.250\n"))
 
 
-def test_an_empty_key_of_a_message_is_reported(db, saved):
-    report = load(db, Table("value", EnumValue, key="number"), saved("name,number,options\nzero,,\n"))
-    assert report.notes[0] == "line 2: column 'number' is empty, but is a part of the key"
+def test_a_line_of_totals_below_an_export_of_messages_is_a_bad_row(db, saved):
+    values = Table("value", EnumValue, key="number")
+    report = load(db, values, saved("name,number,options\none,1,\nTotal,,\n"), max_errors=1)
+    assert ([line for line, _ in report.errors], rows_of(db, values)) == ([3], [EnumValue(name="one", number=1)])
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_a_new_record_among_records_with_ids_does_not_become_row_zero(db, order):
+    records = [Member("Ann", 5), Member("Bo")]
+    [(_, reason)] = load(db, numbered, records[::order], max_errors=1).errors
+    assert ("has no id" in reason, rows_of(db, numbered)) == (True, records[:1])
+
+
+def test_a_padded_cell_is_empty_unless_its_field_takes_text(db, saved):
+    report = load(db, members, saved("name,id\n  ,  1\nTotal,   \n"), max_errors=1)
+    assert ([line for line, _ in report.errors], rows_of(db, members)) == ([3], [Member("  ", 1)])
+
+
+@pytest.mark.parametrize("amounts", [("$1", "€2"), ("$1", "2"), ("1", "$2"), ("$1", "R$2"), ("$1", "$")])
+def test_another_currency_is_a_bad_row_also_when_the_load_continues(db, saved, tmp_path, amounts):
+    usual, odd = amounts
+    path = saved("code,price\n" + "".join(f"c{number},{usual}\n" for number in range(600)) + f"z,{odd}\n")
+    for _ in range(2):
+        assert [line for line, _ in stopped_load(db, plots, path, checkpoint=tmp_path / "state").errors] == [602]
+    assert {row.price for row in rows_of(db, plots)} == {1}
+
+
+def test_an_amount_whose_point_may_separate_thousands_needs_the_option(db, saved):
+    with pytest.raises(InvalidArgument, match="decimal='comma'"):
+        load(db, plots, saved("code,price\na,1.250 €\n"))
+    load(db, plots, saved("code,price\na,1.250 €\n"), decimal="comma")
+    assert plots.get(db, "a").price == 1250
 
 
 def test_the_time_zone_leaves_a_day_alone(db):
@@ -251,11 +280,11 @@ def test_the_time_zone_leaves_a_day_alone(db):
     assert table.get(db, 1).days == [date(2026, 1, 1)]
 
 
-def test_other_columns_of_other_files_show_the_decimal_mark(db, saved, tmp_path):
+def test_other_columns_of_other_files_do_not_show_the_decimal_mark(db, saved, tmp_path):
     saved("code;area;price\na;141.264;2\n", "in/a.csv")
     saved("code;area;price\nb;5;2.5\n", "in/b.csv")
-    load(db, plots, tmp_path / "in")
-    assert plots.get(db, "a").area == 141.264
+    with pytest.raises(InvalidArgument, match=r"a\.csv: .*semicolons.*decimal='point'"):
+        load(db, plots, tmp_path / "in")
     saved("code\tarea\tprice\na\t141.264\t2\n", "tabs/a.tsv")
     saved("code\tarea\tprice\nb\t5\t2,5\n", "tabs/b.tsv")
     with pytest.raises(InvalidArgument, match="decimal='comma'"):
@@ -263,14 +292,13 @@ def test_other_columns_of_other_files_show_the_decimal_mark(db, saved, tmp_path)
 
 
 @pytest.mark.parametrize("key", ["number", "name"])
-def test_a_message_whose_key_is_its_default_loads_back(db, saved, tmp_path, key):
+def test_a_message_whose_key_is_its_default_loads_back(db, tmp_path, key):
     values, copies = Table("value", EnumValue, key=key), Table("copy", EnumValue, key=key)
     values.put_many(db, [EnumValue(name="zero"), EnumValue(number=1)])
     export(db, values, tmp_path / "out.csv")
     assert (tmp_path / "out.csv").read_text().splitlines()[1] == {"number": "zero,0,[]", "name": '"",1,[]'}[key]
-    for path in (tmp_path / "out.csv", saved("name,number,options\nzero,,\n,1,\n")):
-        assert load(db, copies, path).rows == 2
-        assert rows_of(db, copies) == rows_of(db, values)
+    load(db, copies, tmp_path / "out.csv")
+    assert rows_of(db, copies) == rows_of(db, values)
 
 
 @pytest.mark.parametrize("hint", [int, str])
@@ -405,7 +433,8 @@ def test_the_time_zone_reaches_all_times_that_may_have_one(db, saved, kind, sour
     assert (trip.times, trip.stops["a"].at, trip.stops["a"].local) == ([zoned, naive.replace(tzinfo=UTC)], zoned, naive)
 
 
-TEXTS = st.text("'=+-@ 1a\"", max_size=4) | st.sampled_from(["text", "other", "Text", "NULL"])
+PIECES = st.sampled_from([*"'=+-@ 1a\";,\t\n", "~'", ";=", "\n-", "\r\n"])
+TEXTS = st.lists(PIECES, max_size=6).map("".join) | st.sampled_from(["text", "other", "Text", "NULL"])
 
 
 @given(
@@ -415,6 +444,7 @@ TEXTS = st.text("'=+-@ 1a\"", max_size=4) | st.sampled_from(["text", "other", "T
 @example({"text": "other", "other": "Text", "": "'=1", "-": "-"}, (",", ""))
 @example({"text": "other", "other": "Text", "": "'=1", "-": "-"}, (";", "-"))
 @example({"text": "other", "other": "Text", "a": None}, ("\t", r"\N"))
+@example({"a;=1;~'+2": ';"=1', "b": "1,2\n3,4", "c": "\n=1"}, (",", ""))
 def test_an_export_has_no_formula_and_loads_back_equal(pairs, form):
     words, copies = Table("word", Word, key="text"), Table("copy", Word, key="text")
     delimiter, null = form
@@ -422,10 +452,17 @@ def test_an_export_has_no_formula_and_loads_back_equal(pairs, form):
         path = Path(folder, "words.csv")
         load(db, words, [Word(*pair) for pair in pairs.items()])
         export(db, words, path, delimiter=delimiter, null=null)
-        cells = [cell for row in csv.reader(path.read_text().splitlines(), delimiter=delimiter) for cell in row]
+        lines = path.read_text().splitlines(keepends=True)
+        cells = [cell for row in csv.reader(lines, delimiter=delimiter) for cell in row]
         assert not any(is_formula(cell) for cell in cells if cell != null)
+        assert not any(cell.lstrip().startswith("=") for row in csv.reader(lines, delimiter=";") for cell in row)
         load(db, copies, path, null=null or None)
         assert rows_of(db, copies) == rows_of(db, words)
+
+
+def test_apostrophes_inside_a_cell_of_another_program_stay(db, saved):
+    load(db, plots, saved("code,area\na;'-',1\n"))
+    assert rows_of(db, plots) == [Plot("a;'-'", 1)]
 
 
 def test_each_direction_of_the_marks_can_be_turned_off(db, saved, tmp_path):

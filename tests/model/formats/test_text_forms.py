@@ -58,6 +58,11 @@ NOON = datetime.datetime(2026, 3, 25, 12, 30)
         (read_datetime, "2026-03-25T12:30:00+00", NOON.replace(tzinfo=datetime.UTC)),
         (read_datetime, "25/03/2026 12:30 PM", NOON),
         (read_time, "9:30 PM", datetime.time(21, 30)),
+        (read_date, "2026.03.25.", NOON.date()),
+        (read_datetime, "2026. 03. 25. 12:30", NOON),
+        (read_datetime, "2026-03-25 12:30:00.000 UTC", NOON.replace(tzinfo=datetime.UTC)),
+        (read_datetime, "2026-03-25 12:30:00 +0000 UTC", NOON.replace(tzinfo=datetime.UTC)),
+        (read_time, "9:30 PM UTC", datetime.time(21, 30, tzinfo=datetime.UTC)),
     ],
 )
 def test_accepted_forms(read: Any, text: str, value: object) -> None:
@@ -78,7 +83,10 @@ def test_accepted_forms(read: Any, text: str, value: object) -> None:
         (read_float, "ten", "1234.5"),
         (read_date, "2026-03-25 12:30", "has a time"),
         (read_date, "03/04/2026", "date_format="),
-        (read_date, "25.03.26", "four digits"),
+        (read_date, "25.03.26", "date_format='DD/MM/YY'"),
+        (read_date, "25.03.026", "four digits"),
+        (read_datetime, "2026-03-25 12:30+01:00 UTC", "write a time"),
+        (read_float, "$5", "1234.5"),
         (read_datetime, "1700000000", "a number is not a date"),
         (read_date, "0000-00-00", "no date.*empty"),
         (read_datetime, "0000-00-00 00:00:00", "no date.*empty"),

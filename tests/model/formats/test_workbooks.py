@@ -305,3 +305,17 @@ def test_without_the_extra_the_error_names_the_format_and_the_extra(db, items, p
     monkeypatch.setitem(sys.modules, "python_calamine", None)
     with pytest.raises(ConfigError, match=rf"{path.suffix[1:]} workbooks need .*pytikv\[excel\]"):
         load(db, items, path)
+
+
+@pytest.mark.parametrize("cover", [[], [["Report"], ["See the data sheet"]]])
+def test_the_error_names_the_hidden_sheets_if_no_visible_one_fits(db, tmp_path, cover):
+    import openpyxl
+
+    path = write_workbook(tmp_path / "book.xlsx", Cover=cover, Data=[["id", "name"], [1, "tea"]])
+    book = openpyxl.load_workbook(path)
+    book["Data"].sheet_state = "hidden"
+    book.save(path)
+    table = Table("article", Article, key="id")
+    with pytest.raises(InvalidArgument, match=r"hidden sheets Data: .*sheet="):
+        load(db, table, path)
+    assert load(db, table, path, sheet="Data").rows == 1

@@ -251,7 +251,7 @@ def test_a_load_looks_past_bad_rows_for_an_id(db):
     cls = dataclasses.make_dataclass("Ticket", [("id", int, 0), ("seat", str, "")])
     tickets = Table("ticket", cls, key="id", ids=Sequence("ticket"))
     bulk.load(db, tickets, [])
-    bulk.load(db, tickets, [{"seat": []}, cls(0, "a"), {"seat": []}, cls(5, "b")], max_errors=2)
+    bulk.load(db, tickets, [{"seat": []}, {"id": 0, "seat": "a"}, {"seat": []}, cls(5, "b")], max_errors=2)
     assert stored(db, tickets) == [cls(0, "a"), cls(5, "b")]
     assert tickets.put(db, cls()).id == 6
 

@@ -163,9 +163,9 @@ def test_a_correction_changes_what_earlier_rows_mean(db, tmp_path, way, is_folde
     table, folder = Table("restarted_weight", Parcel, key=("id", "kg")) if is_in_key else parcels, tmp_path / "in"
     folder.mkdir()
     doubtful = PARCELS.replace("1.250", "1,250")
-    (folder / "a.csv").write_text(doubtful)
+    (folder / "a.csv").write_text(HEAD)
     last = folder / "b.csv"
-    last.write_text((HEAD if is_folder else doubtful) + "q|soon|3,5|x\n")
+    last.write_text(doubtful + "q|soon|3,5|x\n")
     source = folder if is_folder else last
     with options_for(way, tmp_path) as options:
         with pytest.raises(IncompleteWrite):
@@ -213,7 +213,7 @@ def test_a_continued_load_keeps_the_survey_of_its_unchanged_folder(db, tmp_path,
     folder = tmp_path / "in"
     folder.mkdir()
     for name, text in enumerate([PARCELS, HEAD + "q|2027-01-01|1.250|x\n", HEAD + "r|2027-01-01|3,5|x\n"]):
-        (folder / f"{name}.csv").write_text(text.replace("1.250", "1,250"))
+        (folder / f"{name}.csv").write_text(text.replace("1.250", "1,25"))
     with options_for(way, tmp_path) as options:
         with pytest.raises(Stop):
             load(db, parcels, folder, on_progress=stop_at(5), **options)

@@ -18,7 +18,7 @@ items = Table("item", Item, key="id")
 
 
 @pytest.mark.filterwarnings("default::UserWarning")
-def test_a_file_that_follows_its_neighbour_is_named(run, url, tmp_path):
+def test_a_file_that_disagrees_with_its_neighbour_is_named(run, url, tmp_path):
     folder = tmp_path / "files"
     folder.mkdir()
     (folder / "a.tsv").write_text("id\tnote\tkg\n1\t\\N\t2,5\n")

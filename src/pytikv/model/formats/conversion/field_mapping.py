@@ -59,6 +59,7 @@ class FieldMapping:
         drop_columns: The columns without a field that the user allows the load to ignore.
         reset_fields: The fields that the user allows the load to reset if the source lacks them.
         id_field: The field that a sequence fills, if any.
+        needs_id: Returns True for a record to which a `put` would give an id. None if the table has no sequence.
     """
 
     records: Records[Any]
@@ -70,6 +71,7 @@ class FieldMapping:
     drop_columns: Allowed = False
     reset_fields: Allowed = False
     id_field: str | None = None
+    needs_id: Callable[[Any], bool] | None = None
 
     def __post_init__(self) -> None:
         self.identifying = self.key if self.id_field is None else (self.id_field,)

@@ -1,4 +1,4 @@
-"""Detect the decimal mark and the order of day and month in each column, for one file or for several. No I/O.
+"""Detect the decimal mark and the order of day and month in each column of a file. No I/O.
 
 A file is scanned before its values are converted. A stream cannot be scanned in advance, so each of its values is
 parsed on its own, and the load stops as soon as a later value shows that an earlier one was misread.
@@ -6,13 +6,12 @@ parsed on its own, and the load stops as soon as a later value shows that an ear
 
 from __future__ import annotations
 
-import collections
-import contextlib
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv.files.csv_rows import BadRow, Note
+from pytikv.model.formats.conversion.amounts import split_currency
 from pytikv.model.formats.conversion.columns import AmbiguousColumn, Chunks
 from pytikv.model.formats.conversion.notations import (
     UNKNOWN_FORMAT,
@@ -27,6 +26,7 @@ from pytikv.model.records.classes import Records
 from pytikv.observe.redaction import with_values
 
 _DAY_OR_MONTH_FIRST: Final = re.compile(r"\n\s*\d\d?[./-]")
+_DIGIT: Final = re.compile(r"\d")
 _THREE_DIGITS: Final = re.compile(r"\.[^\n]{3}\n")
 _TWO_POINTS: Final = re.compile(r"\.[^.\n]*\.")
 
@@ -41,6 +41,9 @@ class ColumnDetector:
         self.has_dates = has_dates
         self.pointed = ""
         """An example such as `1.250`, or "". Its point counts as a decimal mark unless other values suggest a comma."""
+        self.currency = ""
+        """The currency sign of the column's first amount, or ""."""
+        self._has_number = False
 
     def look(self, texts: Sequence[str]) -> None:
         """Record which formats are consistent with some more values of the column."""
@@ -48,14 +51,20 @@ class ColumnDetector:
         if self.has_dates:
             if _DAY_OR_MONTH_FIRST.search(joined):
                 self._observe_each(texts, orders_of)
+            return
+        if not self._has_number and (first := next(filter(_DIGIT.search, texts), None)):
+            self._has_number, self.currency = True, split_currency(first)[0]
+        if self.currency:
+            texts = [split_currency(text)[1] for text in texts]
         # Once the point is known to be the decimal mark, only values that might contradict that need a closer look.
-        elif "." not in self._examples or "," in joined or _THREE_DIGITS.search(joined) or _TWO_POINTS.search(joined):
+        if "." not in self._examples or "," in joined or _THREE_DIGITS.search(joined) or _TWO_POINTS.search(joined):
             self._observe_each([text for text in texts if "," in text or "." in text], marks_of)
 
     def _observe_each(self, texts: Iterable[str], readings: Callable[[str], Iterable[str]]) -> None:
         for text in texts:
             found = set(readings(text))
-            if len(found) > 1 and not self._ambiguous and (self.has_dates or "," in text):
+            # The point of `1.250` is a decimal mark by default, but not in money, which seldom has three places.
+            if len(found) > 1 and not self._ambiguous and (self.has_dates or "," in text or self.currency):
                 self._ambiguous = text.strip()
             if len(found) > 1 and not self.has_dates and "." in text:
                 self.pointed = self.pointed or text.strip()
@@ -71,15 +80,6 @@ class ColumnDetector:
     def is_ambiguous(self) -> bool:
         """Whether the column has an ambiguous value, and no other value that settles its format."""
         return bool(self._ambiguous) and not self._examples
-
-    @property
-    def example(self) -> str:
-        """A value for messages: one that proves the format, or else an ambiguous one, or else an empty string."""
-        return next(iter(self._examples.values()), self._ambiguous or self.pointed)
-
-    def follow(self, other: ColumnDetector) -> None:
-        """Adopt the format that `other` has detected, such as for the same column in another file."""
-        self._examples = dict(other.shown)
 
     def check_stream(self) -> None:
         """Raise AmbiguousColumn if a stream has both a value such as `1.250` and a value with a decimal comma."""
@@ -219,105 +219,35 @@ class FormatDetector:
 
 
 # --- formats in a folder ----------------------------------------------------------------------------------------------
-# Decide on the value formats of several files that have the same file format and separator.
-#
-# A file whose own values prove its format keeps that format. Any other file adopts the format of those files, provided
-# that they agree, and that none of its values then differs from what a load of that file alone would give.
-
-_ByFile = dict[str, ColumnDetector]
 
 
-def detect_folder_formats(files: Mapping[str, FormatDetector], note: Note) -> dict[str, Any]:
-    """Return the value formats by file name, each in the form of `FormatDetector.to_json`. Raises AmbiguousColumn."""
-    clear = collections.defaultdict[tuple[str, str], _ByFile](dict)
-    undecided = collections.defaultdict[tuple[str, str], _ByFile](dict)
-    for name, file in files.items():
-        with _naming(name):
-            file.refuse_ambiguous_points()
-        for column in file.columns:
-            if len(column.shown) == 1:
-                clear[_kind(column)][name] = column
-        for column in file.undecided():
-            undecided[_kind(column)][name] = column
-    for kind in clear | undecided:
-        _decide_column(clear[kind], undecided[kind], note)
-    _decide_by_other_columns(files)
-    return {name: _decided(name, file) for name, file in files.items()}
+def refuse_disagreement(files: Mapping[str, FormatDetector]) -> None:
+    """Raise AmbiguousColumn if some files of a folder, given by name, cast doubt on the way that others are read.
 
-
-def _decide_by_other_columns(files: Mapping[str, FormatDetector]) -> None:
-    """Settle values such as `1.250` by the decimal marks of other columns, if their own column proves none anywhere."""
+    Each file is read in its own format. But the default for `1.250` is not safe beside a file with decimal commas, and
+    amounts in different currencies could not be told apart in the table.
+    """
     comma = next((name for name, file in files.items() if file.showing(",")), None)
-    point = next(filter(None, (file.showing(".") for file in files.values())), None)
+    doubtful = [(column.name, name) for name, file in files.items() for column in file.undecided()]
+    if comma is not None and doubtful:
+        column, _ = doubtful[0]
+        cause = f"its points may separate thousands, because {comma} has a decimal comma"
+        names = [name for other, name in doubtful if other == column]
+        raise disagreement_error(column, names, cause, "pass decimal='comma'")
+    first_with_currency: dict[str, tuple[str, str]] = {}
     for name, file in files.items():
-        for column in () if file.showing(".") else file.pointed():
-            if comma is not None:
-                cause = f"its points may separate thousands, because {comma} has a decimal comma"
-                raise differs_in_folder_error(column.name, [name], cause, "pass decimal='comma'")
-            if point is not None:
-                column.follow(point)
+        for one in filter(lambda one: one.currency, file.columns):
+            first, currency = first_with_currency.setdefault(one.name, (name, one.currency))
+            if currency != one.currency:
+                raise AmbiguousColumn(
+                    f"column {one.name!r} has different currency signs in {first} and {name}: load them separately"
+                )
 
 
-def differs_in_folder_error(column: str, files: Sequence[str], cause: str, advice: str) -> AmbiguousColumn:
-    """Return the error for a column of `files` that would get other values in a folder load than when loaded alone."""
+def disagreement_error(column: str, files: Sequence[str], cause: str, advice: str) -> AmbiguousColumn:
+    """Return the error for a column of `files` that would have other values in the notation of their neighbours."""
     more = f" (files with such values: {len(files):,})" if len(files) > 1 else ""
     return AmbiguousColumn(
-        f"column {column!r} of {files[0]}{more} would be read differently in this folder than alone: {cause}. "
+        f"column {column!r} of {files[0]}{more} may be misread: {cause}. "
         f"If all files are written that way, {advice}; otherwise load them separately"
     )
-
-
-def _kind(column: ColumnDetector) -> tuple[str, str]:
-    """Return the key by which columns of different files share a format: the name, and the separator within dates.
-
-    The separator counts because `03/25/2026` says nothing about the order in `03.04.2026`.
-    """
-    return column.name, re.sub(r"\d", "", column.example)[:1] if column.has_dates else ""
-
-
-def _decide_column(clear: _ByFile, undecided: _ByFile, note: Note) -> None:
-    witnesses = {form: name for name, column in clear.items() for form in column.shown}
-    examples = " and ".join(f"{clear[name].example!r} in {name}" for name in witnesses.values())
-    cells = [repr(clear[name].example) for name in witnesses.values()]
-    ambiguous = [name for name, column in undecided.items() if column.is_ambiguous]
-    subject = f"column {next(iter((clear or undecided).values())).name!r}"
-    if len(witnesses) > 1:
-        both = f"{subject} has two formats, as in {examples}"
-        if ambiguous:
-            raise AmbiguousColumn(f"{both}, and {ambiguous[0]} may have either: load the files separately")
-        note(with_values(f"{both}: each file is read in its own format", *cells))
-    if not undecided:
-        return
-
-    # A file that is ambiguous alone cannot be loaded alone, so the folder changes none of its values.
-    if "," in witnesses and (changed := [name for name, column in undecided.items() if not column.is_ambiguous]):
-        cause = f"its points may separate thousands, because {witnesses[',']} has a decimal comma"
-        raise differs_in_folder_error(undecided[changed[0]].name, changed, cause, "pass decimal='comma'")
-    name = (ambiguous or list(undecided))[0]
-    if not witnesses:
-        if not ambiguous:
-            note(ambiguous_point_note(undecided[name]))
-        return
-    # A point is the decimal mark by default, so only ambiguous files need a warning about the adopted format.
-    if ambiguous:
-        more = f" (files with such values: {len(undecided):,})" if len(undecided) > 1 else ""
-        text = (
-            f"{subject} contains {undecided[name].example!r} in {name}{more}, which is read in the format of "
-            f"{examples}: if their formats differ, load the files separately"
-        )
-        note(with_values(text, repr(undecided[name].example), *cells))
-    for column in undecided.values():
-        column.follow(next(iter(clear.values())))
-
-
-def _decided(name: str, file: FormatDetector) -> Any:
-    with _naming(name):
-        return file.to_json(file.decided())
-
-
-@contextlib.contextmanager
-def _naming(name: str) -> Iterator[None]:
-    try:
-        yield
-    except AmbiguousColumn as error:
-        raise AmbiguousColumn(f"{name}: {error}. If other files have another format, load them separately") from None

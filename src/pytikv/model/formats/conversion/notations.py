@@ -25,11 +25,13 @@ class ValueFormat(NamedTuple):
         decimal: The decimal mark. If None, only unambiguous numbers are accepted.
         order: The order of day and month. If None, only unambiguous dates are accepted.
         zone: The time zone for datetimes that have none. If None, they stay naive.
+        has_short_years: Whether a year may have two digits.
     """
 
     decimal: DecimalMark | None = None
     order: DateOrder | None = None
     zone: datetime.tzinfo | None = None
+    has_short_years: bool = False
 
 
 UNKNOWN_FORMAT: Final = ValueFormat()
@@ -122,6 +124,11 @@ def read_number(text: str, form: ValueFormat = UNKNOWN_FORMAT) -> str:
     return text.replace(".", "").replace(",", ".")
 
 
+def with_clear_point(number: str) -> str:
+    """Give a number such as `1.250` the exponent 0, so that nobody takes its point for a separator of thousands."""
+    return number + "e0" if _THOUSANDS.fullmatch(number) and len(marks_of(number)) > 1 else number
+
+
 def read_int(text: str, form: ValueFormat = UNKNOWN_FORMAT) -> int:
     """Parse a whole number. `5.0` and `005` are 5."""
     try:
@@ -177,7 +184,12 @@ def read_decimal(text: str, form: ValueFormat) -> decimal.Decimal:
 _NO_TIME: Final = datetime.timedelta()
 _MINUTE: Final = datetime.timedelta(minutes=1)
 _OFFSET: Final = re.compile(r"Z|[+-]\d\d(?::?\d\d)?")
-_DATE: Final = re.compile(r"(\d{1,4})([./-])(\d{1,2})\2(\d{1,4})")
+# Hungarian and Croatian dates have a dot after each part, and may have a blank after that dot.
+_DATE: Final = re.compile(r"(\d{1,4})(\. ?|[/-])(\d{1,2})\2(\d{1,4})(?:\.(?!\d))?")
+_UTC: Final = re.compile(r"(:\d\d(?:\.\d+)?(?: ?[AaPp][Mm])?)(?: ?\+00:?00)? ?UTC")
+_SHORT_YEAR: Final = re.compile(r"%y|(?<![yY])[yY]{2}(?![yY])")
+_FIRST_SHORT_YEAR: Final = 1969
+"""A year of two digits is this year or one of the next 99. Source: POSIX, `strptime`."""
 _MONTHS: Final = "janfebmaraprmayjunjulaugsepoctnovdec"
 _MONTH: Final = "(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6}"
 _NAMED_DATE: Final = re.compile(
@@ -190,6 +202,7 @@ _END_OF_DAY: Final = re.compile(r"\d{4}-?(?:\d\d-?\d\d|W\d\d(?:-?\d)?)\D?24")
 _DAY_WITH_OFFSET: Final = re.compile(r"-\d\d-\d\d[+-](?!00:00)\d\d:\d\d$", re.MULTILINE)
 _DATE_FORMS: Final = "write a date as 2026-03-25, 20260325, 25.03.2026 or 25/03/2026"
 WHICH_ORDER: Final = "day and month may be in either order: pass date_format='DD/MM/YYYY' or 'MM/DD/YYYY'"
+_WHICH_CENTURY: Final = "the year has only two digits: pass date_format='DD/MM/YY' or 'MM/DD/YY'"
 
 
 def for_one_value(message: str) -> str:
@@ -197,7 +210,11 @@ def for_one_value(message: str) -> str:
 
     The advice to pass an option of the load is replaced by advice on how to write the value.
     """
-    advice = {WHICH_ORDER: "write the date as 2026-03-25", WHICH_MARK: "write the number as 1234 or 1234.5"}
+    advice = {
+        WHICH_ORDER: "write the date as 2026-03-25",
+        _WHICH_CENTURY: "write the date as 2026-03-25",
+        WHICH_MARK: "write the number as 1234 or 1234.5",
+    }
     if message in advice:
         return f"{message.partition(':')[0]}: {advice[message]}"
     return message
@@ -270,7 +287,7 @@ def check_iso(text: str) -> str:
 
 
 def _read_moment(text: str, form: ValueFormat) -> datetime.datetime:
-    text = _plain(text)
+    text = _with_z(_plain(text))
     if text.startswith("0000-00-00"):
         raise ValueError("this is MySQL's zero date, which means no date: leave the cell empty")
     if text.isdigit() and len(text) not in (8, 14):
@@ -288,6 +305,11 @@ def _read_moment(text: str, form: ValueFormat) -> datetime.datetime:
     return datetime.datetime.combine(day, _time_of(rest) if rest else datetime.time())
 
 
+def _with_z(text: str) -> str:
+    """Replace the word `UTC` after a time by `Z`."""
+    return _UTC.sub(r"\1Z", text) if text.endswith("UTC") else text
+
+
 def _named_date_of(match: re.Match[str]) -> datetime.date:
     day, month = (match["day"], match["month"]) if match["day"] else (match["day2"], match["month2"])
     return datetime.date(int(match["year"]), _MONTHS.index(month[:3].lower()) // 3 + 1, int(day))
@@ -297,8 +319,7 @@ def _date_of(match: re.Match[str], form: ValueFormat) -> datetime.date:
     first, second, last = match[1], match[3], match[4]
     if len(first) == 4:
         return datetime.date(int(first), int(second), int(last))
-    if len(last) != 4:
-        raise ValueError("write the year with four digits")
+    year = _year_of(last, form)
     orders = orders_of(match[0])
     order = form.order or (orders.pop() if len(orders) == 1 else None)
     if order is None and first == second:
@@ -306,7 +327,17 @@ def _date_of(match: re.Match[str], form: ValueFormat) -> datetime.date:
     if order is None:
         raise ValueError(WHICH_ORDER)
     day, month = (first, second) if order == "dmy" else (second, first)
-    return datetime.date(int(last), int(month), int(day))
+    return datetime.date(year, int(month), int(day))
+
+
+def _year_of(digits: str, form: ValueFormat) -> int:
+    if len(digits) == 4:
+        return int(digits)
+    if len(digits) != 2:
+        raise ValueError("write the year with four digits")
+    if not form.has_short_years:
+        raise ValueError(_WHICH_CENTURY)
+    return _FIRST_SHORT_YEAR + (int(digits) - _FIRST_SHORT_YEAR) % 100
 
 
 def _time_of(text: str) -> datetime.time:
@@ -330,7 +361,7 @@ def read_time(text: str, form: ValueFormat = UNKNOWN_FORMAT) -> datetime.time:
     try:
         return datetime.time.fromisoformat(check_iso("T" + text.strip().removeprefix("T")))
     except ValueError:
-        return _time_of(text.strip())
+        return _time_of(_with_z(text.strip()))
 
 
 def decimal_mark(text: str) -> DecimalMark:
@@ -348,6 +379,11 @@ def date_order(text: str) -> DateOrder:
     if order not in ("dmy", "mdy"):
         raise ValueError(f"the date format must be DD/MM/YYYY or MM/DD/YYYY, not {text!r}")
     return "dmy" if order == "dmy" else "mdy"
+
+
+def has_short_years(text: str) -> bool:
+    """Return True if a date format has a year of two digits, as `DD.MM.YY` and `%m/%d/%y` do."""
+    return _SHORT_YEAR.search(text) is not None
 
 
 def time_zone(text: str) -> datetime.tzinfo:

@@ -9,15 +9,15 @@ Terms:
 * A *partition column* comes from a folder name such as `country=NO`, and has one value for all files in that folder.
 * The *dialect* of a text file is its quoting, escapes and null marker. The *value format* of a column is its decimal
   mark and its order of day and month.
-* The *prescan* reads all text files of a folder before the load, to detect their dialects and value formats together.
+* The *prescan* reads all text files of a folder before the load, to detect the dialect and value formats of each.
 * A *bookmark* stores what was detected about a text file, and a line at which reading can resume.
 * A *digest* is a checksum of the rows read so far. A resumed load uses it to verify the rows that it skips.
 
 For example, a load gets the folder `sales/` with the files `country=NO/a.csv` and `country=SE/b.csv`:
 
 1. `folders` lists the files, and `file_sets` makes one part of each.
-2. `folder_prescan` finds `25.03.2026` in `a.csv`, so `03.04.2026` in `b.csv` is read as 3 April. It stores that
-   decision in the bookmark of each part (`bookmarks`).
+2. `folder_prescan` finds `25.03.2026` in `a.csv`, so that file has the day first. It decides `b.csv` by that file's own
+   dates, and stores each decision in the bookmark of its part (`bookmarks`).
 3. `row_source` opens each file, `partition_columns` adds `country` to its rows, and `conversion` builds the records.
 
 `arrow_input` reads Parquet files, data frames and Arrow streams.

@@ -1,4 +1,6 @@
-"""Scan all text files of a folder before the load, so that one file can settle ambiguous formats in the others.
+"""Scan all text files of a folder before the load, so that an ambiguous file stops it before the first write.
+
+Each file is read as it would be alone. The load also stops if its neighbours' notation would give it other values.
 
 A file that cannot be read is skipped here. The load reports the error when it reaches that file.
 """
@@ -13,15 +15,16 @@ from typing import Any, Final, NamedTuple
 from pytikv.errors import InvalidArgument
 from pytikv.files.csv_rows import BadRow, Note
 from pytikv.files.database_dumps import converted
-from pytikv.files.dialects import Dialect, advice_for, choose_dialect, choose_dialects
+from pytikv.files.dialects import Dialect, advice_for, choose_dialect, common_dialect
 from pytikv.files.dump_evidence import DumpEvidence, scan_for_evidence
 from pytikv.files.opening import Source, open_source
 from pytikv.files.readers import read_objects
 from pytikv.model.formats.conversion.columns import Chunks
 from pytikv.model.formats.conversion.format_detection import (
     FormatDetector,
-    detect_folder_formats,
-    differs_in_folder_error,
+    ambiguous_point_note,
+    disagreement_error,
+    refuse_disagreement,
 )
 from pytikv.model.formats.conversion.json_objects import ObjectReader
 from pytikv.model.formats.conversion.record_converter import AS_JSON, RecordConverter
@@ -55,7 +58,7 @@ class FolderPrescan:
 
     1. `dialect_scans` and `decide_dialects` find the dialects.
     2. `format_scans` and `decide_forms` find the value formats.
-    3. `comparisons` and `refuse_changes` check that no file gets other values than it would when loaded alone.
+    3. `comparisons` and `refuse_changes` check that the dialect of its neighbours would change no value of a file.
 
     `facts` then has the `Bookmark.facts` of each file. The methods raise InvalidArgument if the files are ambiguous.
     """
@@ -81,20 +84,16 @@ class FolderPrescan:
             self._dialects = dict.fromkeys(self.facts, choose_dialect([], self._given, self._note))
         by_delimiter: dict[str, list[DumpEvidence]] = {}
         for evidence in filter(None, found):
-            by_delimiter.setdefault(evidence.delimiter, []).append(evidence)
+            with _naming(evidence.name):
+                self._dialects[evidence.name] = choose_dialect([evidence], self._given, self._note)
+            if not evidence.foreign:
+                by_delimiter.setdefault(evidence.delimiter, []).append(evidence)
         for alike in by_delimiter.values():
-            self._dialects |= choose_dialects(alike, self._given, self._note)
-            self.comparisons += filter(None, map(self._comparison, alike))
+            common = common_dialect(alike, self._given)
+            unlike = [file.name for file in alike if common and self._dialects[file.name] != common]
+            self.comparisons += [DialectComparison(name, self._dialects[name], common) for name in unlike]
         for name, dialect in self._dialects.items():
             self.facts[name]["dialect"] = list(dialect or ())
-
-    def _comparison(self, file: DumpEvidence) -> DialectComparison | None:
-        # If the file is too ambiguous to be loaded alone, there is nothing to compare with.
-        with contextlib.suppress(InvalidArgument):
-            alone, in_folder = choose_dialect([file], self._given, _ignore), self._dialects[file.name]
-            if alone != in_folder:
-                return DialectComparison(file.name, alone, in_folder)
-        return None
 
     def format_scans(self) -> list[FileScan]:
         """Return the scans that detect the value formats. Call `decide_dialects` first."""
@@ -103,21 +102,35 @@ class FolderPrescan:
     def decide_forms(self, found: Iterable[Columns | None]) -> None:
         """Choose the value formats of each file from the results of `format_scans`."""
         by_delimiter: dict[str, dict[str, FormatDetector]] = {}
-        for columns in filter(None, found):
-            by_delimiter.setdefault(columns.delimiter, {})[columns.name] = columns.forms
+        assumed_points: dict[str, str] = {}
+        for name, delimiter, forms in filter(None, found):
+            with _naming(name):
+                self.facts[name]["forms"] = forms.to_json(forms.decided())
+            by_delimiter.setdefault(delimiter, {})[name] = forms
+            for column in forms.undecided():
+                assumed_points.setdefault(column.name, ambiguous_point_note(column))
         for alike in by_delimiter.values():
-            for name, forms in detect_folder_formats(alike, self._note).items():
-                self.facts[name]["forms"] = forms
+            refuse_disagreement(alike)
+        for note in assumed_points.values():
+            self._note(note)
 
     def refuse_changes(self, found: Iterable[Change | None]) -> None:
-        """Raise InvalidArgument if one of the `comparisons` has found a cell that the folder's dialect changes."""
+        """Raise InvalidArgument if one of the `comparisons` has found a cell that the neighbours' dialect changes."""
+        common = {one.name: one.in_folder for one in self.comparisons}
         files: dict[tuple[str, str], list[str]] = {}
         for name, column in filter(None, found):
-            files.setdefault((column, advice_for(self._dialects[name])), []).append(name)
+            files.setdefault((column, advice_for(common[name])), []).append(name)
         for (column, advice), names in files.items():
-            raise differs_in_folder_error(
-                column, names, "other files use different escapes or a different null marker", advice
-            )
+            cause = "other files use different escapes or a different null marker"
+            raise disagreement_error(column, names, cause, advice)
+
+
+@contextlib.contextmanager
+def _naming(name: str) -> Iterator[None]:
+    try:
+        yield
+    except InvalidArgument as error:
+        raise type(error)(f"{name}: {error}. If other files have another format, load them separately") from None
 
 
 def scan_file(
@@ -163,7 +176,7 @@ def _json_chunks(converter: RecordConverter[Any], source: Source) -> Chunks:
 
 
 # --- changed cells ----------------------------------------------------------------------------------------------------
-# Find out whether the dialect of its folder gives a file other values than the dialect that it would get alone.
+# Find out whether the dialect of its neighbours would give a file other values than its own.
 
 
 class DialectComparison(NamedTuple):

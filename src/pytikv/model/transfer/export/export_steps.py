@@ -36,8 +36,10 @@ from pytikv.jobs.resuming import Restart
 from pytikv.jobs.slices import TimeSlice
 from pytikv.jobs.summary import Summary
 from pytikv.model.formats.conversion.json_objects import ObjectReader
+from pytikv.model.formats.conversion.notations import with_clear_point
 from pytikv.model.formats.conversion.record_converter import RecordConverter
 from pytikv.model.formats.conversion.round_trip import RoundTripCheck
+from pytikv.model.formats.conversion.text_values import has_numbers
 from pytikv.model.formats.conversion.written import Written
 from pytikv.model.formats.sources.arrow_input import require_pyarrow
 from pytikv.model.queries.language.query import Query
@@ -181,6 +183,9 @@ class TextFileWriter:
         self._converter = converter = RecordConverter(rows.records, null=null)
         self._head = b"" if self._is_json else csv.header(converter.header).encode()
         self._key_at = [at for at, name in enumerate(converter.fields) if name in rows.schema.key_fields]
+        # A spreadsheet that splits at semicolons has a decimal comma, so it and a load could take `1.250` for 1250.
+        numbers = [at for at, field in enumerate(rows.records.fields.values()) if has_numbers(field)]
+        self._doubtful_at = numbers if csv.delimiter == ";" else []
         self._read_object = ObjectReader(converter, converter.note)
         self._read_cells = converter.columns(converter.header).one
         self._round_trip = RoundTripCheck(rows.records, rows.schema.key_fields, format)
@@ -205,6 +210,10 @@ class TextFileWriter:
             self._round_trip.check(sample, objects, lambda line: self._read_object(line.decode()))
             return b"".join([line + b"\n" for line in objects])
         cells = [self._converter.to_cells(row) for row in rows]
+        for row in cells if self._doubtful_at else ():
+            for at in self._doubtful_at:
+                if text := row[at]:
+                    row[at] = with_clear_point(text)
         self._round_trip.check(sample, cells, lambda row: self._read_cells([self._as_read(cell) for cell in row]))
         return "".join([csv.line(row, self._key_at) for row in cells]).encode("utf-8", "surrogateescape")
 

@@ -1,8 +1,8 @@
 """Decide whether a load assigns ids from the table's sequence, and keep rows with unset keys from colliding.
 
 Either all rows of a load bring their ids, or all get new ones, because a later row could bring an id that was already
-assigned. The default of the id field, such as 0, is ambiguous: in an export it may be the real id of one row, whereas
-new records all have it. So the load looks at the first rows to decide.
+assigned. The default of the id field, such as 0, marks a record as new, as it does for a `put`. In a file or a mapping
+it is ambiguous, because an export may have it as the real id of one row. So the load looks at the first rows to decide.
 """
 
 from __future__ import annotations
@@ -100,7 +100,8 @@ class IdAssigner[R]:
             if not self.fills or (is_new and not self._can_repeat):
                 return [*first, row]
             keys.append(self._key_of(record))
-            first.append(row if type(row) is Keyless else self._copied(row[0], record))
+            copied = self._copied(record)
+            first.append(Keyless(row[0], copied) if type(row) is Keyless else (row[0], copied))
         if self._can_repeat:
             raise self._records.error(
                 "is not set, but a load that can be resumed may write a row twice: give each row its id, or load "
@@ -113,13 +114,13 @@ class IdAssigner[R]:
         )
         return first
 
-    def _copied(self, line: int, record: R) -> Numbered | BadRow:
-        """Return a row with a copy of its record, because the source may modify the original for its next row."""
+    def _copied(self, record: R) -> R:
+        """Return a copy of a record, because the source may modify the original for its next row."""
         try:
-            return line, self._rows.codec.check_for_write(record, reads_back=True)[0]
+            return self._rows.codec.check_for_write(record, reads_back=True)[0]
         except RowError:
             # The record may become valid once it has an id. If not, the load reports the error when it writes the row.
-            return line, record
+            return record
 
     def _key_of(self, record: R) -> tuple[Any, ...]:
         return tuple([getattr(record, name, None) for name in self._rows.schema.key_fields])

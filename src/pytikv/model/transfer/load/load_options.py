@@ -118,8 +118,11 @@ def field_mapping_of(
     oldest = (rows.stored.upgrades or rows.codec).version
     own = [one.owns[0] for one in rows.writer.pipeline.hooks if one.owns is not None]
     key = table.schema.key_fields
-    id_field = None if rows.writer.ids is None else rows.writer.ids.field
-    return FieldMapping(rows.records, note, rows.codec.renamed, oldest, key, own, drop_columns, reset_fields, id_field)
+    ids = rows.writer.ids
+    id_field, needs_id = (None, None) if ids is None else (ids.field, ids.is_needed)
+    return FieldMapping(
+        rows.records, note, rows.codec.renamed, oldest, key, own, drop_columns, reset_fields, id_field, needs_id
+    )
 
 
 # --- latest schema ----------------------------------------------------------------------------------------------------

@@ -57,7 +57,9 @@ class CellFlags:
     ] = None
     date_format: Annotated[
         str | None,
-        typer.Option(metavar="FORMAT", description="DD/MM/YYYY or MM/DD/YYYY. Default: detected per column."),
+        typer.Option(
+            metavar="FORMAT", description="DD/MM/YYYY or MM/DD/YYYY, also with YY. Default: detected per column."
+        ),
     ] = None
     time_zone: Annotated[
         str | None,
