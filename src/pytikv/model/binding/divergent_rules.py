@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Container
 
-from pytikv.model.binding.structs import struct_of
+from pytikv.model.binding.message_classes import message_of
 from pytikv.model.queries.language.rules import divergence
 from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.schema.definition.wire_types import PROTOBUF
@@ -14,12 +14,13 @@ def divergent_rules(schema: StoredSchema) -> dict[tuple[str, str], str]:
     """Describe each divergent rule, by its kind and name, such as `("check", "few")`."""
     if schema.codec != PROTOBUF:
         return {}
-    records, _ = struct_of(schema, schema.fields)
+    records, _ = message_of(schema, schema.fields)
+    reasons = {("index", name): divergence(index, records) for name, index in schema.indexes.items()}
+    reasons |= {("check", name): divergence(check, records) for name, check in schema.checks.items()}
     return {
         (kind, name): f"the {kind} {name!r} does not work as it is written: {reason}"
-        for kind, rules in (("index", schema.indexes), ("check", schema.checks))
-        for name, rule in rules.items()
-        if (reason := divergence(rule, records))
+        for (kind, name), reason in reasons.items()
+        if reason
     }
 
 

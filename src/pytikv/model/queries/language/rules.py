@@ -361,7 +361,7 @@ class _RuleColumn(ColumnOfRecords):
         path, kind = typed._path, typed._type
         super().__init__(kind, typed._element, path)
         self._types = types
-        cls = kind.holder or (kind.classes or (Any,))[0]
+        cls: Any = kind.holder or (kind.classes or (Any,))[0]
         if cls in (list, dict) or any(isinstance(step, Member) and not step.owners for step in path.members):
             cls = Any
         classes = classes_of(cls) if scalar_of(cls) else None
@@ -379,7 +379,8 @@ class _RuleColumn(ColumnOfRecords):
             written = expression_of(method(self._literal, literal))
         except SchemaError, RowError:
             # No rule can have this operand.
-            return getattr(Column, name)(self, operand)
+            only_typed: Condition = getattr(Column, name)(self, operand)
+            return only_typed
         assert isinstance(written, (In, Comparison))
         with contextlib.suppress(RowError, WrongType):
             typed = _condition(self._types, written)
