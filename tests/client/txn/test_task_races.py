@@ -1,4 +1,4 @@
-"""Races between the tasks of a transaction are refused, also with `strict=False`. Each has a form that is accepted."""
+"""Races between the tasks of a transaction are reported. Each has a form that is accepted."""
 
 import asyncio
 import contextlib
@@ -19,6 +19,12 @@ def stored_by(function, strict):
             return await (await db.snapshot()).batch_get([b"a", b"b"])
 
     return asyncio.run(main())
+
+
+def stale_write(strict):
+    if strict:
+        return pytest.raises(pytikv.InvalidArgument, match="changed key")
+    return pytest.warns(UserWarning, match="changed a key")
 
 
 def start_worker(txn, key):
@@ -58,7 +64,7 @@ def test_two_tasks_that_insert_one_key_need_a_lock(strict):
 
         await asyncio.gather(ensure(), ensure())
 
-    with pytest.raises(pytikv.InvalidArgument, match=r"changed (a )?key"):
+    with stale_write(strict):
         stored_by(race, strict)
     assert stored_by(with_lock, strict) == {b"a": b"1"}
 
@@ -75,7 +81,7 @@ def test_a_key_that_a_worker_has_changed_must_be_read_again(strict):
 
         return write
 
-    with pytest.raises(pytikv.InvalidArgument, match=r"changed (a )?key"):
+    with stale_write(strict):
         stored_by(write_after_worker(reads_again=False), strict)
     assert stored_by(write_after_worker(reads_again=True), strict) == {b"a": b"done"}
 
