@@ -120,6 +120,6 @@ def test_spans_have_the_times_of_requests_and_retries() -> None:
     rpcs = [
         span for span in exporter.get_finished_spans() if span.parent and span.parent.span_id == moved.context.span_id
     ]
-    codes = [(span.attributes or {}).get("rpc.response.status_code") for span in rpcs if "RawGet" in span.name]
-    assert codes == ["region_error", "OK"]
+    gets = [span.attributes or {} for span in rpcs if "RawGet" in span.name]
+    assert [(get["rpc.status_code"], get.get("error.type")) for get in gets] == [("OK", "region_error"), ("OK", None)]
     assert (moved.attributes or {})["tikv.stores"] == ("store-1:20160", "store-3:20160")

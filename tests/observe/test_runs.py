@@ -261,7 +261,7 @@ def test_a_request_that_an_older_server_lacks_has_no_failed_span(exporter, new_p
     with new_place("served v2").connect() as db:
         db.gc_state()
     (probe,) = named(exporter, "pdpb.PD/GetGCState")
-    assert probe.attributes["rpc.response.status_code"] == "UNIMPLEMENTED"
+    assert probe.attributes["rpc.status_code"] == "UNIMPLEMENTED"
     assert failed(exporter) == []
 
 

@@ -129,7 +129,7 @@ def test_rpcs_and_waits_are_child_spans_with_exact_times(spans: Spans) -> None:
     assert dict(rpc.attributes or {}) == {
         "rpc.system.name": "grpc",
         "rpc.method": "tikvpb.Tikv/KvGet",
-        "rpc.response.status_code": "OK",
+        "rpc.status_code": "OK",
         "server.address": "::1",
         "server.port": 20160,
         "tikv.region_id": 300,

@@ -40,7 +40,7 @@ RELEASES = {
         CommitRequest.use_async_commit ResolveLockRequest.is_async Context.keyspace_name Context.trace_id
         Context.trace_control_flags KeyError.txn_lock_not_found KeyError.debug_info KeyError.lock_upgrade_conflict
         KeyError.shared_lock_lost Error.undetermined_result ExecDetailsV2.ru_v2 ScanDetailV2.total_versions_size
-        BatchCommandsRequest.client_send_time_ns BatchCommandsResponse.tikv_send_time_ns""",
+        BatchCommandsRequest.client_send_time_ns BatchCommandsResponse.tikv_send_time_ns Error.incompatible_request""",
     ),
     "7.5": (
         "7.5.7",

@@ -1,7 +1,7 @@
 """Names and attributes of spans by OpenTelemetry's semantic conventions, from records and steps.
 
 Calls follow the stable conventions for database clients (``db.*``, ``server.*``, ``error.type``; version 1.45), RPCs
-those for gRPC (``rpc.system.name``, ``rpc.method``, ``rpc.response.status_code``). Attributes specific to TiKV are
+those for gRPC (``rpc.system.name``, ``rpc.method``, ``rpc.status_code``). Attributes specific to TiKV are
 named ``tikv.*``. Keys, values and tokens never become attributes; an error's text follows `observe.redaction`.
 
     span of a call   raw_get, or "raw_get shop" in the keyspace shop
@@ -168,7 +168,11 @@ def step_attributes(step: CallStep) -> dict[str, Value]:
 
 def _rpc_attributes(step: CallStep) -> dict[str, Value]:
     found: dict[str, Value] = {"rpc.system.name": "grpc", "rpc.method": step_name(step)}
-    found["rpc.response.status_code"] = "OK" if step.status == "ok" else step.status
+    # A region error arrives in a successful RPC. A request that failed within the client has no gRPC status.
+    if step.status in ("ok", "region_error"):
+        found["rpc.status_code"] = "OK"
+    elif step.status.isupper():
+        found["rpc.status_code"] = step.status
     if step.status != "ok":
         found["error.type"] = step.status
     if step.store:

@@ -13,6 +13,7 @@ import pytikv.calls.current
 import pytikv.client.raw.remote
 from pytikv.calls.context import CallContext, Secret
 from pytikv.calls.current import Ambient
+from pytikv.client.connections.rpcs import KV_GET, KV_PREWRITE
 from pytikv.codec import api
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.wire.errors import RpcError, Status
@@ -435,3 +436,35 @@ def test_against_a_dictionary(make_model, steps, is_v2: bool) -> None:
                 assert kv.batch_get(inside) == dict(expected)
                 assert kv.get(low) == twin.get(low)
     assert dict(kv.scan()) == twin
+
+
+# --- a store that gets no snapshot in time ----------------------------------------------------------------------------
+
+TIMED_OUT = kvrpcpb.KvPair(error=kvrpcpb.KeyError(abort="Error(Kv(Error(Timeout(1.999s))))"))
+
+
+@pytest.mark.parametrize(
+    ("read", "response"),
+    [
+        (lambda kv: kv.get(b"k"), kvrpcpb.RawGetResponse(error="timeout after 1.999s")),
+        (lambda kv: kv.batch_get([b"k", b"l"])[b"k"], kvrpcpb.RawBatchGetResponse(pairs=[TIMED_OUT])),
+        (lambda kv: dict(kv.scan(b"k", b"l"))[b"k"], kvrpcpb.RawScanResponse(kvs=[TIMED_OUT])),
+    ],
+    ids=["get", "batch_get", "scan"],
+)
+def test_a_read_is_repeated_after_the_timeout_of_a_snapshot(make_model, read, response) -> None:
+    model = make_model(1)
+    kv = model.client(timeout=60.0)
+    kv.put(b"k", b"timeout after 1s")
+    responses = [response.SerializeToString()]
+    model.fault = lambda address, method, request: responses.pop() if responses else None
+    model.calls.clear()
+    assert (read(kv), len(model.calls)) == (b"timeout after 1s", 2)
+
+
+def test_the_timeout_of_a_snapshot_refuses_the_requests_of_transactions_too() -> None:
+    error = kvrpcpb.KeyError(abort="Error(Txn(Error(Engine(Error(Timeout(20ms))))))")
+    assert KV_GET.is_refused(kvrpcpb.GetResponse(error=error).SerializeToString())
+    assert KV_PREWRITE.is_refused(kvrpcpb.PrewriteResponse(errors=[error]).SerializeToString())
+    error.abort = 'Error(Txn(Error(Other("key Timeout(20ms)"))))'
+    assert not KV_GET.is_refused(kvrpcpb.GetResponse(error=error).SerializeToString())

@@ -3,7 +3,7 @@
 import pytest
 
 from pytikv.client.regions.errors import TABLE, Action, classify
-from pytikv.errors import InvalidArgument, Overloaded, RegionUnavailable
+from pytikv.errors import InvalidArgument, Overloaded, RegionUnavailable, UnsupportedByServer
 from pytikv.proto import errorpb_pb2 as errorpb
 
 
@@ -44,6 +44,14 @@ def test_several_kinds_in_one_error() -> None:
     error = error_of("not_leader")
     error.undetermined_result.SetInParent()
     assert classify(error).kind == "undetermined_result"
+
+
+def test_an_incompatible_request_is_not_retried_like_a_busy_store() -> None:
+    error = error_of("server_is_busy")
+    error.incompatible_request.min_compatible_txn_protocol_version = 2
+    verdict = classify(error)
+    assert (verdict.action, verdict.rule.error) == (Action.FAIL, UnsupportedByServer)
+    assert "version 2" in verdict.text
 
 
 def test_texts() -> None:

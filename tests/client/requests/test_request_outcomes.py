@@ -74,7 +74,7 @@ def kv(request, model):
 
 # --- region errors ----------------------------------------------------------------------------------------------------
 
-ENDS_AT_ONCE = {"FlashbackInProgress", "FlashbackNotPrepared", "raft_entry_too_large"}
+ENDS_AT_ONCE = {"incompatible_request", "FlashbackInProgress", "FlashbackNotPrepared", "raft_entry_too_large"}
 
 
 @pytest.mark.long(after=12)
@@ -98,7 +98,7 @@ def test_one_region_error_is_survived(model, kv, kind: str, operation: str) -> N
 @pytest.mark.parametrize("kind", sorted(ENDS_AT_ONCE))
 def test_some_region_errors_end_the_call(model, kv, kind: str) -> None:
     always(model, error_of(kind))
-    with pytest.raises((RegionUnavailable, InvalidArgument)) as caught:
+    with pytest.raises((RegionUnavailable, InvalidArgument, UnsupportedByServer)) as caught:
         kv.put(b"k", b"v")
     assert len(model.calls) == 1
     assert caught.value.outcome is Outcome.NOT_APPLIED

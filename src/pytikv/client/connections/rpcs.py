@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import dataclasses
 import enum
+import re
 from typing import Any, Final
 
 from google.protobuf.message import DecodeError
@@ -19,12 +20,16 @@ from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 REGION_ERROR: Final = 0x0A
 """The first byte of a response with a region error, which is field 1 in every response."""
 
-_TEXT: Final = 0x12  # field 2: the error text in responses to raw writes
+_TEXT: Final = 0x12  # field 2: the error of a response, or its pairs, of which the first may hold the error
 
 LAST_REFUSAL: Final = _TEXT
 """A response whose first byte is higher was not refused (`Rpc.is_refused`)."""
 
 _NO_TIMESTAMP: Final = b"Fail to get ts"
+# Source: TiKV after 8.5, components/tikv_kv/src/lib.rs (snapshot, ErrorInner::Timeout), src/storage/errors.rs.
+_SNAPSHOT_TIMEOUT: Final = re.compile(r"timeout after \S+|(?:\w+\()+Timeout\([^()]+\)+")
+_MAX_TIMEOUT_BYTES: Final = 1024
+"""A response that reports a timeout is smaller than this, so the pairs of a larger one need no search."""
 
 
 class Kind(enum.Enum):
@@ -49,12 +54,9 @@ class Rpc:
     path: bytes = b""
     only_leader: bool = False
     """Whether only the leader may serve a read, regardless of the options, because the request reads locks."""
-    last_refusal: int = dataclasses.field(init=False)
-    """Like `LAST_REFUSAL`. It is lower for reads, whose pairs have the field number of a write's error text."""
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "path", b"/tikvpb.Tikv/" + self.name.encode())
-        object.__setattr__(self, "last_refusal", REGION_ERROR if self.kind is Kind.READ else LAST_REFUSAL)
 
     @property
     def is_write(self) -> bool:
@@ -72,7 +74,16 @@ class Rpc:
 
     def is_refused(self, data: bytes) -> bool:
         """Return whether a non-empty response says that the request was not executed and can be repeated."""
-        return data[0] == REGION_ERROR or (data[0] == _TEXT and self.lacks_timestamp(data))
+        if data[0] == _TEXT:
+            return self.lacks_timestamp(data) or self.lacks_snapshot(data)
+        return data[0] == REGION_ERROR
+
+    def lacks_snapshot(self, data: bytes) -> bool:
+        """Return whether the store gave up waiting for the snapshot with which a request begins."""
+        if len(data) > _MAX_TIMEOUT_BYTES or b"imeout" not in data:
+            return False
+        # The word may also be in a key or a value.
+        return any(map(_SNAPSHOT_TIMEOUT.fullmatch, _error_texts(self.read(data))))
 
     def lacks_timestamp(self, data: bytes) -> bool:
         """Return whether the store got no timestamp for a raw write, as in API v2 while PD is down."""
@@ -85,6 +96,14 @@ class Rpc:
         except DecodeError:
             outcome = Outcome.UNDETERMINED if self.is_write else Outcome.NOT_APPLIED
             raise ServerError(f"the answer to {self.name} is not valid protobuf", outcome=outcome) from None
+
+
+def _error_texts(response: Any) -> list[str]:
+    """Return the texts of the errors in a response, wherever its kind of response has them."""
+    pairs = [*getattr(response, "pairs", ()), *getattr(response, "kvs", ())]
+    errors = [getattr(response, "error", ""), *getattr(response, "errors", ())]
+    errors += [getattr(pair, "error", "") for pair in pairs]
+    return [error if isinstance(error, str) else error.abort for error in errors]
 
 
 RAW_GET: Final = Rpc("RawGet", Kind.READ, 13, kvrpcpb.RawGetResponse)

@@ -35,7 +35,7 @@ from typing import Final, NamedTuple
 
 from pytikv.client.connections import backoff
 from pytikv.client.connections.backoff import BackoffKind
-from pytikv.errors import InvalidArgument, Overloaded, RegionUnavailable, ServerError, TikvError
+from pytikv.errors import InvalidArgument, Overloaded, RegionUnavailable, ServerError, TikvError, UnsupportedByServer
 from pytikv.proto import errorpb_pb2 as errorpb
 
 
@@ -70,6 +70,8 @@ class Rule(NamedTuple):
 
 TABLE: Final[Mapping[str, Rule]] = {
     "undetermined_result": Rule(Action.RETRY, backoff.TIKV_RPC, may_have_applied=True),
+    # It comes with `server_is_busy`, for the clients that do not know it.
+    "incompatible_request": Rule(Action.FAIL, error=UnsupportedByServer),
     "not_leader": Rule(Action.NEW_LEADER, backoff.REGION_SCHEDULING),
     "disk_full": Rule(Action.RETRY, backoff.DISK_FULL, Overloaded),
     "RecoveryInProgress": Rule(Action.RELOCATE, backoff.RECOVERY_IN_PROGRESS),
@@ -121,6 +123,8 @@ class Verdict(NamedTuple):
 
 NO_TIMESTAMP: Final = Verdict("no_timestamp", _NO_TIMESTAMP, "the store got no timestamp for the write from PD")
 """The response of a store in API v2 to raw writes while PD is down. It is a text, not a region error."""
+NO_SNAPSHOT: Final = Verdict("deadline", _DEADLINE, "the store gave up: it got no snapshot in time")
+"""The response of a store whose Raft group is stuck. It is a text too."""
 
 
 def classify(error: errorpb.Error) -> Verdict:
@@ -164,6 +168,9 @@ def _text(kind: str, error: errorpb.Error) -> str:
         size_bytes = error.raft_entry_too_large.entry_size
         limit = "raftstore.raft-entry-max-size (default 8 MiB)"
         return f"a write of {size_bytes} bytes exceeds the store's limit {limit}"
+    if kind == "incompatible_request":
+        oldest = error.incompatible_request.min_compatible_txn_protocol_version
+        return f"the store needs version {oldest} of the transaction protocol, which this client lacks: upgrade pytikv"
     if kind == "store_not_match":
         found = error.store_not_match
         return f"store {found.actual_store_id} answered for store {found.request_store_id}"

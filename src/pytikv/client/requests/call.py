@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from pytikv.calls.context import CallContext
 from pytikv.calls.outcome import count_writes, settle
-from pytikv.client.connections.rpcs import Rpc
+from pytikv.client.connections.rpcs import LAST_REFUSAL, Rpc
 from pytikv.errors import ConnectionFailed, Outcome, TikvError
 from pytikv.types import Peer
 from pytikv.wire.errors import RpcError
@@ -35,7 +35,7 @@ Asked = tuple[Peer, RpcResult | None]
 
 def response_in(rpc: Rpc, result: RpcResult | None) -> bytes | None:
     """Return the response if the replica has executed the request, otherwise None."""
-    if type(result) is bytes and (not result or result[0] > rpc.last_refusal or not rpc.is_refused(result)):
+    if type(result) is bytes and (not result or result[0] > LAST_REFUSAL or not rpc.is_refused(result)):
         return result
     return None
 

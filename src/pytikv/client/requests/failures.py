@@ -48,7 +48,7 @@ from pytikv.client.connections.rpcs import (
 )
 from pytikv.client.pd.messages import peer_from, region_of
 from pytikv.client.regions.cache import CachedRegion
-from pytikv.client.regions.errors import NO_TIMESTAMP, Action, Verdict, classify, is_refusal
+from pytikv.client.regions.errors import NO_SNAPSHOT, NO_TIMESTAMP, Action, Verdict, classify, is_refusal
 from pytikv.client.regions.stores import CachedStore
 from pytikv.client.requests.call import Call, RegionStale, Request, RpcResult
 from pytikv.client.requests.cluster import Cluster
@@ -282,7 +282,12 @@ class FailureHandler:
         """Handle a region error. Raises RegionStale, or the error that ends the call."""
         rpc, region, call, selector = request.rpc, request.region, request.call, request.selector
         error: errorpb.Error = rpc.read(data).region_error
-        verdict = NO_TIMESTAMP if rpc.lacks_timestamp(data) else classify(error)
+        if rpc.lacks_timestamp(data):
+            verdict = NO_TIMESTAMP
+        elif rpc.lacks_snapshot(data):
+            verdict = NO_SNAPSHOT
+        else:
+            verdict = classify(error)
         call.backoffer.note(verdict.text)
         action = verdict.action
         if verdict.rule.may_have_applied and not await self._has_refused(request, peer, error):
