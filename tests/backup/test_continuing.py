@@ -156,7 +156,7 @@ def test_a_change_in_any_earlier_step_fails_the_run(data, run, kill, monkeypatch
     kill(target)
     if change == "range delete":
         with connect_for_admin(pytikv.TransactionClient, target) as db:
-            db.delete_range(b"key_0070", b"key_0071")
+            db.unsafe_destroy_range(b"key_0070", b"key_0071")
     else:
         key = b"key_0070+" if change == "new key" else b"key_0070"
         data.put(target, {key: None if change == "collected delete" else b"theirs"})

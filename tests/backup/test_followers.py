@@ -167,7 +167,6 @@ def test_a_follower_that_wakes_up_after_its_successor_changes_nothing(data, eith
         ("backup", "while it runs"),
         ("copy", "while it is down"),
         ("copy", "everything"),
-        ("backup", "destroy"),
         ("backup", "while it is down"),
     ],
     indirect=["either"],
@@ -178,10 +177,7 @@ def test_a_range_delete_stops_the_follower(data, either, how):
     with pytikv.TransactionClient.connect(source) as db, either.running(source) as follower:
         if how == "while it is down":
             follower.kill()
-        if how == "destroy":
-            db.unsafe_destroy_range(b"key_0005", b"key_0010")
-        else:
-            db.delete_range(*((None, None) if how == "everything" else (b"key_0005", b"key_0010")))
+        db.unsafe_destroy_range(*((None, None) if how == "everything" else (b"key_0005", b"key_0010")))
         if how != "while it is down":
             with pytest.raises(ChangesLost, match="a range delete"):
                 follower.result()
@@ -199,13 +195,24 @@ def test_a_range_delete_stops_the_follower(data, either, how):
     assert either.pairs() == data.txn(source)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.parametrize(("start", "end", "left"), [(b"key_0005", b"key_0010", 15), (None, None, 0)])
+def test_a_follower_passes_on_the_transactions_of_delete_range(data, either, start, end, left):
+    source = data.filled(txn=20, raw=0)
+    with pytikv.TransactionClient.connect(source) as db, either.running(source) as follower:
+        db.delete_range(start, end)
+        follower.stop()
+    assert either.pairs() == user_pairs(data.txn(source))
+    assert len(either.pairs()) == left
+
+
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.breaks_watches
 @only("either", "backup")
 def test_a_range_delete_beside_the_followed_range_does_not_matter(data, either):
     source = data.filled(txn=20, raw=0)
     with pytikv.TransactionClient.connect(source) as db, either.running(source, prefix=b"key_000") as follower:
-        db.delete_range(b"key_001", b"key_002")
+        db.unsafe_destroy_range(b"key_001", b"key_002")
         follower.stop()
     assert len(either.pairs()) == 10
 
@@ -214,7 +221,7 @@ def test_a_range_delete_beside_the_followed_range_does_not_matter(data, either):
 def test_a_range_delete_during_the_snapshot_is_noticed(data, either):
     source, deletes = data.filled(txn=20, raw=0), [(b"key_0000", b"key_0005")]
     with pytikv.TransactionClient.connect(source) as db, pytest.raises(BackupError, match="a range delete"):
-        either.catch_up(source, jobs=1, on_progress=lambda _: deletes and db.delete_range(*deletes.pop()))
+        either.catch_up(source, jobs=1, on_progress=lambda _: deletes and db.unsafe_destroy_range(*deletes.pop()))
 
 
 @pytest.mark.long(on_tikv=True)

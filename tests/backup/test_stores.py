@@ -362,9 +362,9 @@ def test_a_range_delete_in_the_target_makes_all_keys_suspect(store, monkeypatch,
     marker = replace(MARKER, spans=[Span("txn", b"a", b"m")], untouched_until=int(store.txn.current_timestamp()))
     with contextlib.closing(OtherWriters(store, 1 << 20)) as others:
         others.begin(marker)
-        store.txn.delete_range(b"m", b"n")
+        store.txn.unsafe_destroy_range(b"m", b"n")
         assert others.keys() == []
-        store.txn.delete_range(b"b", b"c")
+        store.txn.unsafe_destroy_range(b"b", b"c")
         deleted_by = store.txn.current_timestamp()
         if not is_running:
             others.begin(replace(marker, untouched_until=others.untouched_until))

@@ -651,18 +651,18 @@ def test_an_item_stays_in_doubt_when_a_later_flush_fails() -> None:
 
 
 def test_blocking_clients_count_the_writes_of_their_tasks() -> None:
-    async def one_region(rpc: pytikv.RpcInfo, proceed: pytikv.Proceed) -> bytes:
-        if rpc.name == "KvDeleteRange" and kvrpcpb.DeleteRangeRequest.FromString(rpc.request).start_key != b"a":
+    def refuse(progress: pytikv.Progress) -> None:
+        if progress.items or progress.position is None:
             raise pytikv.Overloaded("refused by the test")
-        return await proceed(rpc)
 
-    with Serving() as server, pytikv.TransactionClient.connect(server.url, interceptors=(one_region,)) as db:
+    with Serving() as server, pytikv.TransactionClient.connect(server.url) as db:
         db.split(BORDERS)
+        db.run(pytikv.Transaction.put, b"a", b"1")
         with pytest.raises(pytikv.Overloaded) as caught:
-            db.delete_range(b"a", b"z")
+            db.delete_range(b"a", b"z", on_progress=refuse)
         assert caught.value.outcome is Outcome.UNDETERMINED
         with pytest.raises(pytikv.Overloaded) as caught:
-            db.delete_range(b"i", b"j")
+            db.delete_range(b"i", b"j", on_progress=refuse)
         assert caught.value.outcome is Outcome.NOT_APPLIED, "each call has its own count"
 
 

@@ -157,7 +157,7 @@ def test_api_version_1(tmp_path: Path) -> None:
         assert list(db.snapshot().scan()) == [(b"a", b"1"), (b"b", b"2")]
         assert list(db.snapshot().scan(reverse=True)) == [(b"b", b"2"), (b"a", b"1")]
         with pytest.raises(pytikv.InvalidArgument, match="needs an end"):
-            db.delete_range(None, None)
+            db.unsafe_destroy_range(None, None)
         db.delete_range(b"a", b"b")
         assert list(db.snapshot().scan()) == [(b"b", b"2")]
     with pytest.raises(pytikv.ConfigError, match="ttl"):

@@ -18,7 +18,7 @@ from pytikv.tools.simulation.store_records import RecordingEngine
 from pytikv.tools.simulation.watch_judge import Delivery, _by_key, _fact, differences, early_changes, versions_of
 
 MARKS = {
-    "breaks_watches": "lets a watch differ from the store on purpose: by delete_range, a script or a planted fault"
+    "breaks_watches": "lets a watch differ from the store on purpose: a destroyed range, a script or a planted fault"
 }
 
 

@@ -124,14 +124,24 @@ def _check_start(start: object) -> None:
     check_bytes("start", start)
 
 
-def range_to_delete(prefix: bytes) -> tuple[bytes, bytes]:
-    """Return the range for `delete_prefix`. Raises WrongType, and InvalidArgument if the prefix is empty."""
+def range_to_delete(start: object, end: object) -> tuple[bytes, bytes]:
+    """Like `check_range`, but raise InvalidArgument for an empty end and for swapped bounds."""
+    low, high = check_range(start, end)
+    if end is not None and not high:
+        raise InvalidArgument("the end of the range is empty. Nothing was deleted: to delete all later keys, pass None")
+    if high and low > high:
+        raise InvalidArgument("the start of the range is above its end. Nothing was deleted: pass the lower key first")
+    return low, high
+
+
+def prefix_to_delete(prefix: bytes) -> tuple[bytes, bytes | None]:
+    """Return the bounds for `delete_prefix`. Raises WrongType, and InvalidArgument if the prefix is empty."""
     check_bytes("prefix", prefix)
     if not prefix:
         raise InvalidArgument(
             "an empty prefix would delete all keys: if that is intended, call delete_range(None, None)"
         )
-    return prefix, prefix_end(prefix)
+    return prefix, prefix_end(prefix) or None
 
 
 def check_keys(keys: object) -> list[bytes]:

@@ -183,6 +183,13 @@ def after_key(span: Span, key: bytes, reverse: bool) -> Span | None:
     return (following, high) if not high or following < high else None
 
 
+def outside(span: Span, hole: Span) -> list[Span]:
+    """Return the parts of `span` below and above `hole`, in key order. `hole` must have both bounds."""
+    (low, high), (first, end) = span, hole
+    sides = [(low, min(high or first, first)), (max(low, end), high)]
+    return [(start, stop) for start, stop in sides if not stop or start < stop]
+
+
 class Pages(Protocol):
     """A running scan, for one consumer."""
 

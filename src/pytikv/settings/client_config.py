@@ -171,7 +171,7 @@ class ClientConfig(kinds.Checked):
     `zone=z1,host=h2`."""
 
     retry_lost_writes: bool = field(default=False, metadata=kinds.kind(kinds.boolean, view="raw"))
-    """Whether a raw put, a raw delete or any range deletion is resent if its response is lost. If False, the call
+    """Whether a raw put, a raw delete or `unsafe_destroy_range` is resent if its response is lost. If False, the call
     raises an error with the outcome UNDETERMINED, which means that the write may or may not have happened. True is
     unsafe if another client writes the same keys: the write may take effect twice, and the second time undo what that
     client wrote in between. A write that `forwarding` has sent through another store is never sent again, and always

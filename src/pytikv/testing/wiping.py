@@ -5,9 +5,16 @@ from __future__ import annotations
 import contextlib
 
 import pytikv
+from pytikv.client.connections.rpcs import KV_DELETE_RANGE
 from pytikv.client.handover import connect_for_admin
-from pytikv.client.txn.admin.ranges import delete_everything
+from pytikv.client.regions.store_errors import check_text
+from pytikv.client.requests.by_region import Piece
+from pytikv.client.requests.call import Call
+from pytikv.client.txn.admin.range_task import RangeTask
+from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
+from pytikv.codec.api import ABOVE_ALL
+from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
 
 def wipe(url: str, api_version: str) -> None:
@@ -22,12 +29,23 @@ def wipe(url: str, api_version: str) -> None:
         ):
             _wipe_transactions(db)
     with connect_for_admin(pytikv.RawClient, url, api_version=number) as client:
-        client.delete_range(b"", b"")
+        client.delete_range(None, None)
 
 
 def _wipe_transactions(db: pytikv.TransactionClient) -> None:
     rt, backend = runtime_of(db), backend_of(core_of(db))
-    rt.run(delete_everything(backend))
+    rt.run(_delete_everything(backend))
     # Pessimistic locks survive a range delete. Resolving them may write rollback records.
     if db.resolve_locks().items:
-        rt.run(delete_everything(backend))
+        rt.run(_delete_everything(backend))
+
+
+async def _delete_everything(backend: TxnBackend) -> None:
+    """Remove all versions of all keys of the keyspace, the reserved ones too, without transactions and notes."""
+
+    async def step(piece: Piece, call: Call) -> tuple[int, bytes | None]:
+        request = kvrpcpb.DeleteRangeRequest(start_key=piece.start_key, end_key=piece.end_key)
+        check_text((await backend.send(KV_DELETE_RANGE, piece.region, request, call)).error)
+        return 0, None
+
+    await RangeTask(backend, *backend.codec.encode_range(b"", ABOVE_ALL), step).run()

@@ -120,6 +120,7 @@ def test_a_range_deletion_removes_exactly_its_keys_also_beside_long_region_borde
         for _ in range(25):
             store_long(kv, keys)
             start, end = rng.choice([b"", *keys]), rng.choice([b"", b"", b"", *keys])
+            start, end = sorted([start, end]) if end else (start, None)
             kv.delete_range(start, end)
             left = [keys.index(key) for key, _ in kv.scan(keys_only=True)]
             assert left == [number for number, key in enumerate(keys) if key < start or (end and key >= end)]

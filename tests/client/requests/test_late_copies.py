@@ -132,12 +132,11 @@ def test_a_copy_that_waits_in_a_cut_link_is_discarded_when_another_store_has_app
 
 @pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("repeats", [False, True])
-@pytest.mark.parametrize("name", ["delete_range", "unsafe_destroy_range"])
-def test_the_range_deletes_of_transactional_data_follow_retry_lost_writes(new_place, name, repeats):
+def test_destroying_a_range_follows_retry_lost_writes(new_place, repeats):
     sent = []
 
     async def lose_the_first(rpc, proceed):
-        if rpc.name in ("KvDeleteRange", "UnsafeDestroyRange"):
+        if rpc.name == "UnsafeDestroyRange":
             sent.append(rpc.name)
             if len(sent) == 1:
                 raise ConnectionLost("the connection broke")
@@ -145,9 +144,9 @@ def test_the_range_deletes_of_transactional_data_follow_retry_lost_writes(new_pl
 
     with new_place("served v2").connect(interceptors=(lose_the_first,), retry_lost_writes=repeats) as db:
         if repeats:
-            getattr(db, name)(b"a", b"b")
+            db.unsafe_destroy_range(b"a", b"b")
             assert len(sent) > 1
             return
         with pytest.raises(pytikv.TikvError) as raised:
-            getattr(db, name)(b"a", b"b")
+            db.unsafe_destroy_range(b"a", b"b")
         assert raised.value.outcome is Outcome.UNDETERMINED

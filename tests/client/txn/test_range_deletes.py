@@ -49,7 +49,7 @@ def test_exactly_the_stored_and_own_keys_of_the_range_are_deleted(db, stored, pu
             txn.delete_prefix(target)
             left = [key for key in present if not key.startswith(target)]
         else:
-            start, end = target
+            start, end = sorted(target) if all(target) else (target[0], target[1] or None)
             txn.delete_range(start, end)
             left = [key for key in present if key < (start or b"") or (end and key >= end)]
         assert keys_in(txn) == left

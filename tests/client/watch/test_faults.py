@@ -8,6 +8,7 @@ import pytikv
 from pytikv.client.regions.features import safe_for_watch_instead
 from pytikv.client.txn import watching
 from pytikv.client.watch import remote, spill
+from pytikv.client.watch.changes import RESTORE_SOURCE
 from pytikv.client.watch.frontier import Frontier
 from pytikv.proto.kvrpcpb_pb2 import PrewriteRequest
 from pytikv.server import serve
@@ -371,21 +372,23 @@ def test_the_error_for_a_transaction_beyond_the_temporary_file_says_what_helps(p
 
 @pytest.fixture
 def delay_looks(monkeypatch):
-    """Return a function that makes the next looks for range deletes take `seconds`."""
-    look = watching._History.notes_due_after
+    """Return a function that makes the next looks for restores take `seconds`."""
+    look = watching._History.last_restore
 
     def delay(scene, seconds):
-        async def delayed(history, after_ts, ts):
+        async def delayed(history, start_key, end_key):
             await scene.rt.sleep(seconds)
-            return await look(history, after_ts, ts)
+            return await look(history, start_key, end_key)
 
-        monkeypatch.setattr(watching._History, "notes_due_after", delayed)
+        monkeypatch.setattr(watching._History, "last_restore", delayed)
 
     return delay
 
 
 def small_and_oversized(scene):
-    return scene.set(b"z", b"small"), scene.put(*[(PREFIX + b"%d" % number, bytes(2000)) for number in range(20)])
+    """The small change has the source of restores, so it waits for a look."""
+    _, response = scene.prewrite([(PREFIX + b"z", b"small")], txn_source=RESTORE_SOURCE, try_one_pc=True)
+    return response.one_pc_commit_ts, scene.put(*[(PREFIX + b"%d" % number, bytes(2000)) for number in range(20)])
 
 
 @pytest.mark.parametrize("look_s", [0, 0.4, 1.1, 2.5, 6])
@@ -400,6 +403,24 @@ def test_an_error_follows_the_changes_that_wait_for_a_look(play, delay_looks, lo
             with pytest.raises(pytikv.WatchBroken, match=f"committed at {oversized}") as caught:
                 await watch.poll(30)
             assert caught.value.resume_ts == oversized - 1
+
+    play(test)
+
+
+def test_a_failed_look_for_restores_is_repeated_and_explains_the_lag(play, monkeypatch):
+    async def unreachable(*_):
+        raise pytikv.ConnectionFailed("no route")
+
+    async def test(scene):
+        async with scene.db.watch() as watch:
+            with monkeypatch.context() as patch:
+                patch.setattr(watching._History, "last_restore", unreachable)
+                scene.prewrite([(PREFIX + b"a", b"1")], txn_source=RESTORE_SOURCE, try_one_pc=True)
+                ts = scene.set(b"b")
+                assert await watch.poll(5) is None
+                assert (watch.lag.reason, "no route" in watch.lag.detail) == ("unavailable", True)
+            assert [change.key for change in await scene.up_to(watch, ts)] == [b"a", b"b"]
+            assert watch.lag.reason != "unavailable"
 
     play(test)
 

@@ -6,7 +6,7 @@ import pytest
 
 import pytikv
 from pytikv.client.regions.features import Feature
-from pytikv.client.txn.admin import ranges
+from pytikv.client.txn.admin import range_deletes
 from pytikv.client.txn.for_tables.access import use_start_ts_as_id
 from pytikv.client.watch import feed
 from tests.client.watch.conftest import QUICK, read_up_to, write
@@ -116,13 +116,13 @@ def test_a_lock_outside_the_range_holds_a_watch_back_only_on_older_stores(db, ti
 @pytest.mark.parametrize("begins_later", [False, True])
 def test_a_watch_goes_on_after_a_range_delete_has_removed_a_lock(db, begins_later, monkeypatch):
     # Other clients leave no note.
-    monkeypatch.setattr(ranges, "_announced", lambda *_: contextlib.nullcontext())
+    monkeypatch.setattr(range_deletes, "_announced", lambda *_: contextlib.nullcontext())
     with contextlib.ExitStack() as stack:
         if not begins_later:
             watch = stack.enter_context(db.watch(b"order_"))
             read_up_to(watch, db.current_timestamp())
         _leave_locks(db, [b"order_1"])
-        db.delete_range(b"order_", b"order_2")
+        db.unsafe_destroy_range(b"order_", b"order_2")
         if begins_later:
             watch = stack.enter_context(db.watch(b"order_"))
         assert keys_up_to(watch, write(db, {b"order_2": b"placed"})) == [b"order_2"]

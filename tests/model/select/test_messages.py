@@ -66,6 +66,11 @@ MISTAKES = [
     (lambda t, db: t.select().update(db, stock=0), RowError, r"needs a condition for update.*allow_scan\(\)"),
     (lambda t, db: t.select().limit(1).delete(db), RowError, "needs a condition for delete"),
     (lambda t, db: t.select(~t.c.id.in_([])).delete(db), RowError, "needs a condition for delete"),
+    (lambda t, db: t.select(t.c.note.startswith("")).delete(db), RowError, "needs a condition for delete"),
+    (lambda t, db: t.select(t.c.note.startswith("")).update(db, stock=0), RowError, "needs a condition for update"),
+    (lambda t, db: t.select(t.c.note.istartswith("") | (t.c.id == 1)).delete(db), RowError, "needs a condition"),
+    (lambda t, db: t.select(t.c.note.endswith("") & t.c.note.contains("")).delete(db), RowError, "needs a condition"),
+    (lambda t, db: t.select(t.c.note.icontains("")).delete_in_steps(db), RowError, "needs a condition"),
     (lambda t, db: t.select().using("shelf").delete_in_steps(db), RowError, "needs a condition for delete_in_steps"),
     (lambda t, db: t.select(id=1).update(db), RowError, "at least one change"),
     (lambda t, db: t.select(id=9).update(db, price=1), RowError, "has no field 'price'"),
@@ -128,3 +133,10 @@ def test_with_text_keys_a_subquery_that_may_give_none_is_refused_whatever_the_da
     assert placed.explain().index_name == "stock"
     with pytest.raises(RowError, match="lack the rows with None"):
         items.select(~items.c.id.in_(placed.values("id"))).allow_scan().all(db)
+
+
+def test_an_empty_prefix_may_stand_beside_a_condition_or_allow_scan(db, items):
+    any_note = items.c.note.startswith("")
+    assert items.select(any_note & (items.c.id == 1)).delete(db) == 1
+    assert items.select(any_note, id=2).delete(db) == 1
+    assert items.select(any_note).allow_scan().delete(db) == 4

@@ -100,6 +100,19 @@ def test_other_transactions_need_the_option(tmp_path, monkeypatch):
 
 
 @pytest.mark.long
+def test_delete_range_works_on_almost_full_disks(tmp_path, monkeypatch):
+    async def test(cluster):
+        async with pytikv.AsyncTransactionClient.connect(cluster.url) as db:
+            # Keys of this size need several prewrites, and so a commit in two phases.
+            await db.run(lambda txn: txn.batch_put({b"k%01000d" % number: b"v" for number in range(300)}))
+            fill_disks(monkeypatch)
+            await db.delete_range(b"k", b"l")
+            assert [pair async for pair in db.snapshot().scan()] == []
+
+    run(test, tmp_path)
+
+
+@pytest.mark.long
 def test_a_range_delete_stops_its_followers_on_almost_full_disks(tmp_path, monkeypatch):
     async def test(cluster):
         async with pytikv.AsyncTransactionClient.connect(cluster.url) as db:

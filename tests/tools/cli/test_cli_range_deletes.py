@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 import pytikv
-from pytikv.client.txn.for_tables.range_deletes import delete_first
+from pytikv.client.txn.admin.range_deletes import delete_first
+from tests.jobs.order_jobs import elsewhere
 from tests.support.command_results import run
 
 KEYS = [b"a", b"b1", b"b2", b"b3", b"c", b"\xff\xff"]
@@ -13,7 +14,7 @@ KEYS = [b"a", b"b1", b"b2", b"b3", b"c", b"\xff\xff"]
 
 @pytest.fixture
 def url(new_place, monkeypatch):
-    monkeypatch.setattr("pytikv.client.txn.for_tables.range_deletes._MOST_PAIRS", 2)
+    monkeypatch.setattr("pytikv.client.txn.admin.range_deletes._MOST_PAIRS", 2)
     url = new_place("embedded v1").url
     with pytikv.TransactionClient.connect(url) as db:
         db.run(lambda txn: [txn.put(key, b"x" * 400) for key in KEYS])
@@ -60,27 +61,30 @@ def test_wrong_usage_deletes_nothing(url, words):
 def test_keys_that_others_insert_meanwhile_make_no_step_fail(url, monkeypatch):
     late = [b"b00"]
 
-    def delete_beside_an_insert(txn, start, end):
-        keys = delete_first(txn, start, end)
+    def insert():
         with pytikv.connect(url) as other:
             while late:
                 other.run(pytikv.Transaction.put, late.pop(), b"x")
+
+    async def delete_beside_an_insert(txn, start, end):
+        keys = await delete_first(txn, start, end)
+        elsewhere(insert)
         return keys
 
-    monkeypatch.setattr("pytikv.client.txn.for_tables.range_deletes.delete_first", delete_beside_an_insert)
+    monkeypatch.setattr("pytikv.client.txn.admin.range_deletes.delete_first", delete_beside_an_insert)
     assert run("txn", "delete-prefix", "b", "--yes", "--attempts", "1", "--url", url).stdout == "deleted 3 keys\n"
 
 
 def test_a_failure_half_way_says_so(url, monkeypatch):
-    commit, calls = pytikv.TransactionClient.run, iter(range(1))
+    calls = iter(range(1))
 
-    def fail_second(*args, **options):
+    def fail_second(txn, start, end):
         if next(calls, None) is None:
             raise pytikv.DeadlineExceeded("too late")
-        return commit(*args, **options)
+        return delete_first(txn, start, end)
 
-    monkeypatch.setattr(pytikv.TransactionClient, "run", fail_second)
-    done = run("txn", "delete-prefix", "--all", "--yes", "--url", url)
+    monkeypatch.setattr("pytikv.client.txn.admin.range_deletes.delete_first", fail_second)
+    done = run("txn", "delete-prefix", "--all", "--yes", "--attempts", "1", "--url", url)
     assert (done.exit_code, done.stderr) == (
         4,
         "error: too late; at least 2 keys are deleted; run the command again for the rest\n",

@@ -249,7 +249,7 @@ def catch_up(function, source, target, **options):
 def ended_log(store):
     no_backup(store)
     catch_up(backup.backup, store.server.url, store.folder / "backups" / "logs" / "1")
-    store.db.delete_range(b"a", b"b")
+    store.db.unsafe_destroy_range(b"a", b"b")
     with pytest.raises(backup.ChangesLost):
         catch_up(backup.backup, store.server.url, store.folder / "backups" / "logs" / "1")
     backup.backup(store.db, store.folder / "backups" / "nightly" / "1")

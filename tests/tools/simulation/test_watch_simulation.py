@@ -4,6 +4,7 @@ import pytest
 
 from pytikv import AsyncTransactionClient
 from pytikv.client.txn import watching
+from pytikv.client.txn.admin import range_deletes
 from pytikv.client.watch import feed, watch
 from pytikv.client.watch.feed import Stalls
 from pytikv.client.watch.frontier import Frontier
@@ -95,6 +96,29 @@ def test_a_lost_row_is_found(monkeypatch, ordered):
 
     monkeypatch.setattr(RangeRows, "scan", without_the_first_row)
     assert is_found("where the store has", ordered=ordered, by_transaction=False)
+
+
+@pytest.mark.long
+def test_range_deletes_of_many_steps_survive_faults(monkeypatch):
+    monkeypatch.setattr(watch_simulation, "_DELETER_SHARE", 1.0)
+    monkeypatch.setattr(range_deletes, "_MOST_PAIRS", 2)
+    outcomes = [short_run(seed, start=b"a", end=b"c") for seed in range(3)]
+    for outcome in outcomes:
+        assert outcome.ok, outcome.describe()
+        changes = [change for delivery in outcome.consumers[0].deliveries for change in delivery.changes]
+        assert any(change.key.startswith(b"a+") and change.value is None for change in changes)
+
+
+@pytest.mark.long
+def test_a_range_delete_that_skips_a_key_is_found(monkeypatch):
+    delete_first = range_deletes.delete_first
+
+    async def without_the_first_key(txn, start, end):
+        return await delete_first(txn, start + b"\0", end)
+
+    monkeypatch.setattr(watch_simulation, "_DELETER_SHARE", 1.0)
+    monkeypatch.setattr(range_deletes, "delete_first", without_the_first_key)
+    assert is_found("after delete_range")
 
 
 @pytest.mark.long

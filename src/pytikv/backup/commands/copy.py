@@ -69,6 +69,8 @@ def copy(
     scope = Scope(prefix=prefix, start=start, end=end, kind=kind, rate=rate, jobs=jobs)
     options = follow_options(follow)
     check_flag("replace", replace)
+    if replace:
+        scope.check_replace()
     check_flag("allow_old", allow_old)
     job = Job(jobs, rate, on_progress, executor)
     with contextlib.ExitStack() as stack:

@@ -42,6 +42,15 @@ class Scope:
         """The selected range."""
         return chosen_range(self.prefix, self.start, self.end)
 
+    def check_replace(self) -> None:
+        """Raise InvalidArgument if an empty prefix or end would remove the limit of the range that is replaced."""
+        for name, key in (("prefix", self.prefix), ("end", self.end)):
+            if key == b"":
+                raise InvalidArgument(
+                    f"{name} is empty, so replace=True would delete keys without a limit: if that is intended, leave "
+                    f"{name} out"
+                )
+
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RestoreRequest:
@@ -66,6 +75,9 @@ class RestoreRequest:
         if self.names and (scope.start is not None or scope.end is not None or scope.kind == "raw"):
             raise InvalidArgument("a table is restored as a whole, so give no start, end or kind with it")
         check_flag("replace", self.replace)
+        # With tables, the prefix only says which table of a name is meant.
+        if self.replace and not self.names:
+            scope.check_replace()
         check_flag("skip_damaged", self.skip_damaged)
         check_flag("allow_partial", self.allow_partial)
         check_log_moment(self.to)

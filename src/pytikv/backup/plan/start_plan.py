@@ -69,6 +69,11 @@ class StartPlan(NamedTuple):
     deletes_data: bool = False
     last_restore: int = 0
 
+    @property
+    def deleted_spans(self) -> list[Span]:
+        """All spans whose keys are deleted first."""
+        return [*self.clears, *(span for marker in self.discarded for span in marker.spans)]
+
     def left(self, span: Span) -> list[Span]:
         """Return the ranges within `span` that the marker does not yet record as written."""
         inside = filter(None, map(span.overlap, self.marker.spans))

@@ -20,10 +20,9 @@ from pytikv.backup.format.parts import Block
 from pytikv.backup.markers import MARKER_PREFIX, RESERVED, State, Unfinished, hash_of, state_of
 from pytikv.backup.spans import Span, joined, of_kind
 from pytikv.backup.store.marking import Markers
-from pytikv.backup.store.stores import Store, edge_key, with_retries
+from pytikv.backup.store.stores import Store, delete_first, edge_key, with_retries
 from pytikv.client.arguments import prefix_end
 from pytikv.client.handover import are_unchanged
-from pytikv.client.txn.for_tables.range_deletes import delete_first
 from pytikv.client.txn.reads.unchanged import Seen
 from pytikv.jobs import checkpoints
 from pytikv.jobs.parts import JobPart

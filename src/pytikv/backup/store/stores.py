@@ -18,10 +18,11 @@ from pytikv.client.base import ConnectTarget
 from pytikv.client.handover import confirm_version, connect_for_admin, use_large_requests
 from pytikv.client.raw.blocking import RawClient
 from pytikv.client.raw.client import AsyncRawClient
-from pytikv.client.raw.range_guard import STORED_NOTES
+from pytikv.client.raw.range_guard import STORED_NOTES, is_version
+from pytikv.client.txn.admin import range_deletes
 from pytikv.client.txn.blocking.client import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.codec import memcomparable
+from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
 from pytikv.errors import (
     CommitUndetermined,
     InvalidArgument,
@@ -40,7 +41,6 @@ LARGE_AT_ONCE: Final = 2
 """The most threads that write values of megabytes at once. Each needs several times the memory of its value."""
 
 _ATTEMPTS: Final = 3
-_TS_BYTES: Final = 8
 _PRIVATE: Final = "embedded://:memory:"
 _ANY_KEY_BYTES: Final = 8 << 20
 """The largest value of the option `max_key_size`."""
@@ -76,12 +76,9 @@ def write_all(txn: Transaction, writes: Mapping[bytes, bytes | None]) -> None:
     txn.batch_delete([key for key, value in writes.items() if value is None])
 
 
-def _is_version(stored: bytes) -> bool:
-    """Return True if a key in the column family `default` has the form of an MVCC key: encoded, with a timestamp."""
-    try:
-        return len(memcomparable.decode(stored)[1]) == _TS_BYTES
-    except ValueError:
-        return False
+def delete_first(txn: Transaction, start: bytes, end: bytes) -> list[bytes]:
+    """Delete the first keys of `[start, end)`, as one step of `db.delete_range` does. Return them in order."""
+    return runtime_of(txn).run(range_deletes.delete_first(core_of(txn), start, end))
 
 
 def _relaxed_timeouts(target: ConnectTarget) -> dict[str, Any]:
@@ -215,7 +212,7 @@ class Store:
         """Return the first raw key in `keys`, skipping the long transactional values that share its column family."""
         for span in Span("raw", *keys).without(RESERVED):
             for key, _ in self.view("raw").scan(span.start, span.end, keys_only=True):
-                if not _is_version(key):
+                if not is_version(key):
                     return key
         return None
 
@@ -258,6 +255,11 @@ class Store:
                     "txn. For the raw data of one family, add cf=default, cf=lock or cf=write to the URL"
                 )
         return ""
+
+    def refuse_tidb_keys(self, span: Span) -> None:
+        """Raise InvalidArgument if TiDB uses this database, and the transactional `span` overlaps its keys."""
+        rt, backend = runtime_of(self.txn), backend_of(core_of(self.txn))
+        with_retries(lambda: rt.run(range_deletes.refuse_tidb_keys(backend, span.start, span.end)))
 
     def _family_has(self, cf: str, span: Span) -> bool:
         parts = [span] if cf == "default" else span.without([Span(span.kind, *STORED_NOTES)])

@@ -20,10 +20,9 @@ from pytikv.backup.store.marking import Fence, Markers
 from pytikv.backup.store.passes import Steps, run_pass
 from pytikv.backup.store.reader import Reader
 from pytikv.backup.store.receipts import DIGEST_RANGE, Receipts, Written, caught_up, confirmed, digest
-from pytikv.backup.store.stores import Store, edge_key, with_retries
+from pytikv.backup.store.stores import Store, delete_first, edge_key, with_retries
 from pytikv.client.raw.blocking import RawClient
 from pytikv.client.txn.blocking.client import Snapshot, Transaction
-from pytikv.client.txn.for_tables.range_deletes import delete_first
 from pytikv.errors import format_key
 from pytikv.model.upkeep.footprint import Footprint, TableLocation, footprint, is_catalog
 
@@ -66,8 +65,8 @@ def _as_stored(store: Store, place: TableLocation) -> Footprint:
 def clear(store: Store, markers: Markers, marker: Unfinished, spans: Sequence[Span], job: Job) -> None:
     """Delete all keys in `spans`, as long as this run owns `marker`. Raises TakenOver.
 
-    Keys are deleted one by one, because `delete_range` cannot be conditional on the marker: a suspended run could wake
-    up and delete its successor's data. This also keeps the old versions of transactional keys.
+    Unlike in `delete_range`, each step checks the marker. Otherwise a suspended run could wake up and delete its
+    successor's data.
     """
     regions = store.regions([rest for span in spans for rest in span.without(RESERVED)])
     steps = partial(_delete_steps, Fence.of(markers, marker, job))

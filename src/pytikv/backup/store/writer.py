@@ -158,6 +158,8 @@ class Writer:
 
     def begin(self, ts: int | None, borders: Sequence[Span]) -> None:
         """Write the marker, delete what the plan says, and pre-split the target at the start keys of `borders`."""
+        for span in of_kind("txn", self._entry.deleted_spans):
+            self._store.refuse_tidb_keys(span)
         if ts is not None and of_kind("txn", self.marker.spans):
             wait_for_clock(self._store, Timestamp(ts))
         self._has_begun = True

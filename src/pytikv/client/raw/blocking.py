@@ -209,7 +209,8 @@ class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient], HasNoPutIfA
     def delete_range(self, start: bytes | None, end: bytes | None) -> None:
         """Delete all keys of `[start, end)`. This is not atomic: after an error, some keys may be deleted.
 
-        In API v1, raises InvalidArgument if the range has transactional data, unless the client has the option `cf`.
+        None is no limit. Raises InvalidArgument if `end` is empty or below `start`, and in API v1 if the range has
+        transactional data, unless the client has the option `cf`.
         """
         self._rt.run(self._core.delete_range(start, end))
 

@@ -24,6 +24,7 @@ from pytikv.client.arguments import (
     check_range,
     check_ttl,
     check_value,
+    prefix_to_delete,
     range_to_delete,
 )
 from pytikv.client.base import PING_KEY, AsyncBase
@@ -351,16 +352,17 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans, HasNoPutIfAbsent):
     async def delete_range(self, start: bytes | None, end: bytes | None) -> None:
         """Delete all keys of `[start, end)`. This is not atomic: after an error, some keys may be deleted.
 
-        In API v1, raises InvalidArgument if the range has transactional data, unless the client has the option `cf`.
+        None is no limit. Raises InvalidArgument if `end` is empty or below `start`, and in API v1 if the range has
+        transactional data, unless the client has the option `cf`.
         """
-        low, high = check_range(start, end)
+        low, high = range_to_delete(start, end)
         if not high or low < high:
             await refuse_transactional_data(self._backend, low, high)
             await self._backend.delete_range(low, high)
 
     async def delete_prefix(self, prefix: bytes) -> None:
         """Delete all keys that begin with `prefix`, which must not be empty. Otherwise like `delete_range`."""
-        await self.delete_range(*range_to_delete(prefix))
+        await self.delete_range(*prefix_to_delete(prefix))
 
     async def checksum(self, start: bytes | None = None, end: bytes | None = None) -> Checksum:
         """Return the checksum of `[start, end)`, as the stores compute it: CRC-64 of all pairs, their number and size.

@@ -11,7 +11,7 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from typing import Final
 
-from pytikv.client.pages import Span
+from pytikv.client.pages import Span, outside
 from pytikv.client.raw.backend import RawBackend
 from pytikv.client.unfinished import DELETION_NOTE_PREFIX
 from pytikv.codec import memcomparable
@@ -62,7 +62,12 @@ def _versions(keys: Sequence[bytes]) -> list[bytes]:
     if not sizes:
         return []
     likely = [key for key in keys if len(key) in sizes and key[-_TS_BYTES - 1] >= _LOWEST_MARKER]
-    return [key for key in likely if _transactional_key(key, _TS_BYTES) is not None]
+    return [key for key in likely if is_version(key)]
+
+
+def is_version(stored: bytes) -> bool:
+    """Return True if a key in the column family `default` has the form of an MVCC key: encoded, with a timestamp."""
+    return _transactional_key(stored, _TS_BYTES) is not None
 
 
 async def _first_recorded(family: RawBackend, encoded: Sequence[bytes], suffix_bytes: int) -> bytes | None:
@@ -88,7 +93,7 @@ async def refuse_transactional_data(backend: RawBackend, start: bytes, end: byte
     encoded = (memcomparable.encode_border(start), memcomparable.encode_border(end))
     for cf, suffix_bytes in _SUFFIX_BYTES.items():
         family = backend.with_config(backend.config.replace(cf=cf))
-        for bounds in dict.fromkeys([*_without_notes(start, end), *_without_notes(*encoded)]):
+        for bounds in dict.fromkeys([*outside((start, end), STORED_NOTES), *outside(encoded, STORED_NOTES)]):
             for stored in await _first_keys(family, family.codec.encode_range(*bounds)):
                 if (key := _transactional_key(stored, suffix_bytes)) is not None:
                     raise InvalidArgument(
@@ -97,12 +102,6 @@ async def refuse_transactional_data(backend: RawBackend, start: bytes, end: byte
                         "END` or a "
                         "transactional client, and the raw keys of this range one by one"
                     )
-
-
-def _without_notes(start: bytes, end: bytes) -> list[tuple[bytes, bytes]]:
-    first, last = STORED_NOTES
-    sides = [(start, min(end or first, first)), (max(start, last), end)]
-    return [(low, high) for low, high in sides if not high or low < high]
 
 
 async def _first_keys(family: RawBackend, span: Span | None) -> list[bytes]:

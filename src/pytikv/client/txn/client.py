@@ -208,8 +208,8 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
     ) -> AsyncWatch[Change]:
         """Return the committed changes of the keys with `prefix`, or of `[start, end)`, for a `with` statement.
 
-        Each change comes once, and whole transactions come in commit order. The stores do not report garbage collection
-        and transactions with a `txn_source` above 255. A range delete in the watched keys raises SnapshotTooOld.
+        Each change comes once, and whole transactions come in commit order. The stores do not report garbage
+        collection, `unsafe_destroy_range`, and transactions with a `txn_source` above 255.
 
         Args:
             prefix: the beginning of the keys. Without a prefix or a range, all keys are watched.
@@ -229,7 +229,7 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
             any_version: allow the versions of TiKV that a watch can crash, for builds that have the fix.
 
         Raises InvalidArgument, UnsupportedByServer, and SnapshotTooOld if `start_ts` is below the GC safe point, or
-        before a range delete or a restore in the watched keys.
+        before an `unsafe_destroy_range` or a restore in the watched keys.
         """
         from pytikv.client.txn.watching import new_watch
 

@@ -34,9 +34,9 @@ from pytikv.client.arguments import (
     check_key,
     check_keys,
     check_pairs,
-    check_range,
     check_seconds,
     check_value,
+    prefix_to_delete,
     range_to_delete,
     refuse_unix_time,
 )
@@ -414,10 +414,11 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         inserts a key into the range meanwhile, the commit of a serializable transaction raises ReadConflict. With other
         isolation levels, that key survives.
 
-        Raises TransactionTooLarge if the keys exceed `max_txn_bytes`, and InvalidArgument in a pipelined transaction.
-        With `strict`, it also raises InvalidArgument if a key belongs to a table that this process declares.
+        None is no limit. Raises TransactionTooLarge if the keys exceed `max_txn_bytes`. Raises InvalidArgument if `end`
+        is empty or below `start`, in a pipelined transaction, and with `strict` if a key belongs to a table that this
+        process declares.
         """
-        low, high = check_range(start, end)
+        low, high = range_to_delete(start, end)
         if self._options.pipelined:
             raise InvalidArgument(
                 "a pipelined transaction cannot delete a range, because it cannot scan its own writes. Nothing was "
@@ -433,7 +434,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
 
     async def delete_prefix(self, prefix: bytes) -> None:
         """Delete all keys that begin with `prefix`, which must not be empty. Otherwise like `delete_range`."""
-        await self.delete_range(*range_to_delete(prefix))
+        await self.delete_range(*prefix_to_delete(prefix))
 
     async def _write_all(self, writes: Mapping[bytes, bytes | None]) -> None:
         """Write all pairs, or none if one is refused (too large, or locked by another transaction). None deletes."""

@@ -8,9 +8,9 @@ from typing import Any, Final
 
 from pytikv.client.lifetime import Connection
 from pytikv.client.requests.call import RegionStale
-from pytikv.client.txn.admin.deletion_notes import notes_due_after
+from pytikv.client.txn.admin.deletion_notes import range_delete_since
 from pytikv.client.txn.admin.locks import scan_page
-from pytikv.client.txn.backend.interface import WATCHES, TxnBackend, shared_service
+from pytikv.client.txn.backend.interface import WATCHES, TxnBackend
 from pytikv.client.txn.backend.key_errors import user_key
 from pytikv.client.txn.backend.shared_state import SPARE
 from pytikv.client.txn.gc.barrier_names import stored_name
@@ -20,9 +20,9 @@ from pytikv.client.txn.reads.restores import ended_between, last_restore
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.writes.cleanup import record_rollbacks
 from pytikv.client.watch.changes import Change
-from pytikv.client.watch.feed import Lookout, start_feed
+from pytikv.client.watch.feed import start_feed
 from pytikv.client.watch.options import WatchPlan, check_flag, watched_range
-from pytikv.client.watch.stores import DeletionNote, Holder
+from pytikv.client.watch.stores import Holder
 from pytikv.client.watch.watch import AsyncWatch
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import Timestamp
@@ -47,8 +47,7 @@ def new_watch(
     start_key, end_key = watched_range(backend.codec, prefix, start, end, api_v1=api_v1)
     plan = WatchPlan(start_key, end_key, len(backend.codec.prefix), backend.config.timeout, **options)
     stores, running = backend.watched_stores(any_version=any_version), backend.shared.setdefault(WATCHES, {})
-    lookout = shared_service(backend, Lookout, lambda _: Lookout(backend.rt))
-    begin = partial(start_feed, backend.rt, plan, stores, _History(backend), running, lookout)
+    begin = partial(start_feed, backend.rt, plan, stores, _History(backend), running)
     watch: AsyncWatch[Change] = AsyncWatch(connection, plan, begin)
     if (spare := backend.shared.get(SPARE)) is not None:
         spare(watch)
@@ -78,8 +77,8 @@ class _History:
         then, now = self._snapshot(Timestamp(ts)), self._snapshot(None)
         return await ended_between(then, now, [self._user_range(start_key, end_key)])
 
-    async def notes_due_after(self, after_ts: int, ts: int) -> list[DeletionNote]:
-        return await notes_due_after(self._backend, after_ts, ts)
+    async def range_delete_since(self, start_key: bytes, end_key: bytes, ts: int) -> str:
+        return await range_delete_since(self._backend, ts, [self._user_range(start_key, end_key)])
 
     def _snapshot(self, ts: Timestamp | None) -> AsyncSnapshot:
         return AsyncSnapshot(self._backend, ts, ReadOptions())

@@ -6,7 +6,7 @@ In a blocking client the task runs in the housekeeper's thread, because the stor
 A store does not notice that garbage collection has removed a part of the history that it scans. So after each scan the
 feed asks PD for the safe point, and delivers nothing of that subscription before.
 
-A range delete sends no change, so the feeds of a client poll together for its notes (`Lookout`).
+`unsafe_destroy_range` sends no change. A watch looks for its notes only once, when it starts from an earlier position.
 """
 
 from __future__ import annotations
@@ -28,14 +28,13 @@ from pytikv.client.watch.frontier import Frontier, WatchedSpan
 from pytikv.client.watch.inbox import Inbox
 from pytikv.client.watch.options import WatchPlan
 from pytikv.client.watch.spill import Spill
-from pytikv.client.watch.stores import DeletionNote, History, Holder, SeenNotes, Stores
+from pytikv.client.watch.stores import History, Holder, Stores
 from pytikv.client.watch.subscriptions import Subscription, Subscriptions
 from pytikv.errors import ClientClosed, InvalidArgument, SnapshotTooOld, TikvError, format_key
 from pytikv.observe.redaction import quote_error
 from pytikv.observe.telemetry import forget_record
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
-from pytikv.rt.tracebacks import bare_copy
 from pytikv.types import LOGICAL_BITS, Timestamp
 
 TICK_S: Final = 0.5
@@ -54,9 +53,7 @@ class _Stopped(Exception):
     """Ends the feed's task."""
 
 
-async def start_feed(
-    rt: Runtime, plan: WatchPlan, stores: Stores, history: History, running: dict[Feed, None], lookout: Lookout
-) -> Feed:
+async def start_feed(rt: Runtime, plan: WatchPlan, stores: Stores, history: History, running: dict[Feed, None]) -> Feed:
     """Check a plan against the cluster and start its feed. The feed is in `running` until it has ended."""
     await stores.check(effective(rt.now(), plan.timeout_s))
     attempts = 0
@@ -68,14 +65,13 @@ async def start_feed(
             raise InvalidArgument(f"start_ts {start_ts} is in the future: PD's time is {int(now)}")
         try:
             await _secure_start(plan, history, start_ts)
-            seen = await _notes_at_start(plan, history, start_ts, now)
             break
         except SnapshotTooOld:
             # A collection with a very short life time can pass even a new timestamp.
             attempts += 1
             if plan.start_ts is not None or attempts == _ATTEMPTS:
                 raise
-    return Feed(rt, plan, stores, history, start_ts, now, running, lookout, seen)
+    return Feed(rt, plan, stores, history, start_ts, now, running)
 
 
 async def _refuse_restore(plan: WatchPlan, history: History, start_ts: int, *, is_open: bool = False) -> None:
@@ -99,34 +95,19 @@ async def _secure_start(plan: WatchPlan, history: History, start_ts: int) -> Non
             _check_history(start_ts, await history.safe_point())
             raise
     _check_history(start_ts, await history.safe_point())
+    if plan.start_ts is not None and not plan.is_log:
+        await _refuse_destroyed(plan, history, start_ts)
 
 
-async def _notes_at_start(plan: WatchPlan, history: History, start_ts: int, now: int) -> SeenNotes:
-    """Return the notes at `now`. Raises SnapshotTooOld if the watched range was deleted after `start_ts`."""
-    if plan.is_log:
-        return SeenNotes(now, [])
+async def _refuse_destroyed(plan: WatchPlan, history: History, start_ts: int) -> None:
     # A reader from 0 has no key that could be stale. But an unordered watch delivers changes while its position is 0.
-    since = now if start_ts == 0 and plan.ordered else start_ts
-    notes = await history.notes_due_after(since, now)
-    if notes and since < now:
-        earlier = SeenNotes(since, await history.notes_due_after(since, since) if since else [])
-        _refuse_notes(plan, earlier.new_among(notes))
-    return SeenNotes(now, notes)
-
-
-def _refuse_notes(plan: WatchPlan, notes: list[DeletionNote]) -> None:
-    # Without the keyspace's prefix, nothing is left of the end of a whole keyspace.
-    start, end = plan.start_key[plan.prefix_bytes :], plan.end_key[plan.prefix_bytes :]
-    if any(note.overlaps(start, end) for note in notes):
-        raise _range_deleted()
-
-
-def _range_deleted() -> SnapshotTooOld:
-    return SnapshotTooOld(
-        "delete_range or unsafe_destroy_range has removed keys of the watched range, and a watch cannot report such "
-        "deletions: read "
-        "a new snapshot and watch from its timestamp"
-    )
+    if start_ts == 0 and plan.ordered:
+        return
+    if deleted := await history.range_delete_since(plan.start_key, plan.end_key, start_ts):
+        raise SnapshotTooOld(
+            f"{deleted} has removed keys of the watched range without a transaction, which a watch cannot report: read "
+            "a new snapshot and watch from its timestamp"
+        )
 
 
 def _check_history(ts: int, safe_point: int) -> None:
@@ -153,8 +134,6 @@ class Feed:
         start_ts: int,
         now: Timestamp,
         running: dict[Feed, None],
-        lookout: Lookout,
-        seen: SeenNotes,
     ) -> None:
         self._rt = rt
         self._plan = plan
@@ -163,8 +142,8 @@ class Feed:
         self._running = running
         self.start_ts = start_ts
         self.inbox = Inbox(start_ts, self._on_read, ordered=plan.ordered, is_log=plan.is_log)
-        # A follower has its own notes, and passes on what a restore writes.
-        self._guard = None if plan.is_log else Guard(lookout, plan, history, self.inbox, seen)
+        self._restore_trouble = ""
+        """Why the last look at the records of restores has failed."""
         self.keeper = None if plan.keep is None else Keeper(rt, history, plan.keep, plan.keep_ttl, max(start_ts, 1))
         limit, ordered = plan.buffer_bytes, plan.ordered
         spill = Spill(limit, ordered=ordered)
@@ -221,11 +200,9 @@ class Feed:
     async def _run(self) -> None:
         forget_ambient()
         forget_record()
-        loops = [self._until_stopped(), self._follow_stores()]
+        loops = [self._until_stopped(), self._follow_stores(), self._check_held()]
         if self.keeper is not None:
             loops.append(self._repeat(self.keeper.tend))
-        if self._guard is not None:
-            loops.append(self._guard.run())
         try:
             try:
                 await self._rt.gather(*loops)
@@ -254,10 +231,29 @@ class Feed:
         try:
             await self._rt.gather(self._until_failed(), self._keep_subscribed(), *chores)
         except Exception:
-            # The guard still runs, and lets the held changes pass after its next look.
+            # `_check_held` still runs, and lets the held changes pass.
             with ignore_timeout():
                 await self._rt.wait(self.inbox.seal(), self._rt.now() + self._plan.timeout_s)
             raise
+
+    async def _check_held(self) -> None:
+        """Let the changes pass that the inbox holds back, or raise SnapshotTooOld if a restore has written them.
+
+        A restore writes its record before its data, so a look that begins after a change has arrived finds the record.
+        """
+        while True:
+            await self._rt.wait(self.inbox.holding, None)
+            count = len(self.inbox.held)
+            try:
+                await _refuse_restore(self._plan, self._history, self.start_ts, is_open=True)
+            except TikvError as error:
+                if isinstance(error, SnapshotTooOld) or not decisions.is_passing(error):
+                    raise
+                self._restore_trouble = f"the records of past restores cannot be read: {error}"
+                await self._rt.sleep(TICK_S)
+            else:
+                self._restore_trouble = ""
+                self.inbox.let_pass(count)
 
     async def _until_failed(self) -> None:
         await self._rt.wait(self._failed, None)
@@ -332,9 +328,9 @@ class Feed:
         now_s = self._rt.now() + self._pd_ahead_s
         part = min(list(self._frontier.parts), key=attrgetter("resolved"))
         behind_s = max(0.0, now_s - _seconds(part.resolved))
-        if self._guard is not None and self._guard.trouble:
+        if self._restore_trouble:
             oldest = min(self.inbox.position, oldest_unread or self.inbox.position)
-            return Lag(max(0.0, now_s - _seconds(oldest)), "unavailable", self._guard.trouble)
+            return Lag(max(0.0, now_s - _seconds(oldest)), "unavailable", self._restore_trouble)
         if oldest_unread is not None:
             unread_s = now_s - _seconds(oldest_unread)
             if part.is_parked or unread_s > 2 * behind_s + _READER_SLACK_S:
@@ -361,140 +357,6 @@ class Feed:
                 f"store {place.store_id} does not advance the resolved timestamp of region {place.region_id}",
             )
         return "none", ""
-
-
-# --- lookout ----------------------------------------------------------------------------------------------------------
-# Ends a watch after a range delete or a restore.
-#
-# Both leave a note before they touch the data. So a look that begins after some changes have arrived finds every note
-# that is older than these changes. The inbox holds changes back for such a look where that is needed.
-#
-# One look serves all watches of a client. Each watch has a `Guard`, and the task of the oldest guard does the looking,
-# so that no task outlives the watches. The tasks of a client's feeds all run in one thread.
-
-LOOK_EVERY_S: Final = 1.0
-
-
-class Guard:
-    """Applies the looks to one watch."""
-
-    def __init__(self, lookout: Lookout, plan: WatchPlan, history: History, inbox: Inbox, seen: SeenNotes) -> None:
-        self._lookout = lookout
-        self._plan = plan
-        self._start_ts = inbox.position
-        self._woken: SharedFuture[None] = SharedFuture()
-        self.history = history
-        self.inbox = inbox
-        self.seen = seen
-        self.trouble = ""
-        """Why the last look has failed."""
-        self.error: TikvError | None = None
-        """What ends the watch. The guard's own task raises it."""
-        inbox.checked_ts = seen.ts
-        inbox.on_held = lookout.wake
-
-    async def run(self) -> None:
-        """Take part in the looks until cancelled. Raises SnapshotTooOld, and the errors that will not pass."""
-        lookout = self._lookout
-        lookout.join(self)
-        try:
-            while self.error is None:
-                self._woken = SharedFuture()
-                if lookout.oldest() is self:
-                    await lookout.look_when_due(self.history)
-                else:
-                    await lookout.rt.wait(self._woken, None)
-            raise self.error
-        finally:
-            lookout.leave(self)
-
-    def wake(self) -> None:
-        """Make the guard's task look at its state again."""
-        self._woken.set_result(None)
-
-    async def apply(self, new: list[DeletionNote], seen: SeenNotes, count: int) -> None:
-        """Take the result of a look, before which the inbox held `count` items."""
-        try:
-            _refuse_notes(self._plan, new)
-            self.seen = seen
-            if self.inbox.holds_restored():
-                await _refuse_restore(self._plan, self.history, self._start_ts, is_open=True)
-        except TikvError as error:
-            self.fail(error)
-        else:
-            self.trouble, self.inbox.checked_ts = "", seen.ts
-            self.inbox.let_pass(count)
-
-    def fail(self, error: TikvError) -> None:
-        """Note that a look has failed. End the watch unless the error will pass."""
-        if isinstance(error, SnapshotTooOld) or not decisions.is_passing(error):
-            self.error = bare_copy(error)
-            self.wake()
-        else:
-            self.trouble = f"the records of past range deletes and restores cannot be read: {error}"
-
-
-class Lookout:
-    """Looks for all watches of a client: regularly, and whenever an inbox holds something back."""
-
-    def __init__(self, rt: Runtime) -> None:
-        self.rt = rt
-        self._guards: dict[Guard, None] = {}
-        self._needed: SharedFuture[None] = SharedFuture()
-        self._due_at = 0.0
-
-    def oldest(self) -> Guard | None:
-        """Return the guard whose task does the looking."""
-        return next(iter(self._guards), None)
-
-    def join(self, guard: Guard) -> None:
-        """Include a guard in the next looks."""
-        if not self._guards:
-            self._due_at = self.rt.now() + LOOK_EVERY_S
-        self._guards[guard] = None
-        if guard.inbox.held:
-            self.wake()
-
-    def leave(self, guard: Guard) -> None:
-        """Remove a guard, and let the next one take over if it was the oldest."""
-        was_oldest = self.oldest() is guard
-        del self._guards[guard]
-        if was_oldest and (successor := self.oldest()) is not None:
-            successor.wake()
-
-    def wake(self) -> None:
-        """Ask for a look."""
-        self._needed.set_result(None)
-
-    async def look_when_due(self, history: History) -> None:
-        """Wait until a look is due or needed, and make it."""
-        self._needed = SharedFuture()
-        if any(guard.trouble for guard in self._guards):
-            await self.rt.sleep(TICK_S)
-        elif not any(guard.inbox.held and guard.error is None for guard in self._guards):
-            with ignore_timeout():
-                await self.rt.wait(self._needed, self._due_at)
-        await self._look(history)
-        self._due_at = self.rt.now() + LOOK_EVERY_S
-
-    async def _look(self, history: History) -> None:
-        held = {guard: len(guard.inbox.held) for guard in self._guards}
-        try:
-            now = await history.now()
-            notes = await history.notes_due_after(min(guard.seen.ts for guard in held), now)
-        except SnapshotTooOld:
-            for guard in held:
-                guard.trouble = "the GC safe point is ahead of a timestamp that PD has just issued"
-        except TikvError as error:
-            for guard in held:
-                guard.fail(error)
-        else:
-            seen = SeenNotes(now, notes)
-            # All guards that took part in the last look have the same `seen`.
-            new = {earlier: earlier.new_among(notes) for earlier in {guard.seen for guard in held}}
-            for guard, count in held.items():
-                if guard in self._guards and guard.error is None:
-                    await guard.apply(new[guard.seen], seen, count)
 
 
 # --- keeper -----------------------------------------------------------------------------------------------------------

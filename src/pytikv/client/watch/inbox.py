@@ -28,7 +28,7 @@ from pytikv.client.watch.changes import RESTORE_SOURCE, Change
 from pytikv.client.watch.matcher import Version, size_of
 from pytikv.rt.locks import OuterMutex
 from pytikv.rt.shared import SharedFuture
-from pytikv.types import MAX_TIMESTAMP, Timestamp
+from pytikv.types import Timestamp
 
 _BATCH: Final = 512
 _MOST_HELD_POSITIONS: Final = 64
@@ -94,12 +94,9 @@ class Inbox:
         """What has ended the feed."""
         self.is_ended = False
         self.held: list[tuple[list[Version], int]] = []
-        """The arguments of `add` that wait until the feed has looked for restores and range deletes. They count as
-        unread."""
-        self.checked_ts: int = MAX_TIMESTAMP
-        """No range delete has come up to this timestamp. The reader's position stays behind it, because a later watch
-        from that position would not notice the delete."""
-        self.on_held: Callable[[], object] = lambda: None
+        """The arguments of `add` that wait until the feed has looked for a restore. They count as unread."""
+        self.holding: SharedFuture[None] = SharedFuture()
+        """Done when `held` has an item."""
         self._on_empty = on_empty
         self._ordered = ordered
         self._is_log = is_log
@@ -125,23 +122,18 @@ class Inbox:
             self._drained.set_result(None)
 
     def _add_or_hold(self, versions: list[Version], position: int) -> None:
-        # In an ordered watch, each version is a position.
-        is_unchecked = self._ordered and position > self.checked_ts
-        if not self.held and not is_unchecked and (self._is_log or not _has_restored(versions)):
-            self._add(versions, min(position, self.checked_ts))
+        # A follower's log passes on what a restore writes.
+        if not self.held and (self._is_log or not _has_restored(versions)):
+            self._add(versions, position)
         elif versions or len(self.held) < _MOST_HELD_POSITIONS:
             self.held.append((versions, position))
             with self._lock:
                 self.unread += size_of(versions)
-            self.on_held()
-
-    def holds_restored(self) -> bool:
-        """Return True if a restore may have written some of the held versions."""
-        return any(_has_restored(versions) for versions, _ in self.held)
+            self.holding.set_result(None)
 
     def let_pass(self, count: int) -> None:
         """Give the first `count` items of `held` to the reader, because a look after their arrival found nothing."""
-        held, self.held = self.held, []
+        held, self.held, self.holding = self.held, [], SharedFuture()
         for at, (versions, position) in enumerate(held):
             with self._lock:
                 self.unread -= size_of(versions)
@@ -169,8 +161,8 @@ class Inbox:
 
     def end(self, error: Exception | None, *, discard: bool = False) -> None:
         """End the queue. The reader gets `error` after the waiting batches, or with `discard` at once."""
-        # The callbacks form a reference cycle with the feed.
-        self._on_empty = self.on_held = lambda: None
+        # The callback forms a reference cycle with the feed.
+        self._on_empty = lambda: None
         with self._lock:
             if discard or not self.is_ended:
                 self.is_ended, self.error = True, error

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, Protocol
 
 from pytikv.proto import cdcpb_pb2 as cdcpb
@@ -68,33 +68,6 @@ class Holder(NamedTuple):
     expires_in_s: float
 
 
-class DeletionNote(NamedTuple):
-    """The note of a range delete. `start` and `end` are user keys; an empty end means no limit."""
-
-    due_ts: int
-    """The timestamp by which the note should commit."""
-    ts: int
-    """The start_ts of the note's transaction."""
-    start: bytes
-    end: bytes
-
-    def overlaps(self, start: bytes, end: bytes) -> bool:
-        """Return True if the deleted range has a key in common with a range of user keys."""
-        return (not end or self.start < end) and (not self.end or start < self.end)
-
-
-class SeenNotes:
-    """The notes that existed at `ts`. Of these, `notes` must include all that are due after `ts`."""
-
-    def __init__(self, ts: int, notes: Iterable[DeletionNote]) -> None:
-        self.ts = ts
-        self._notes = frozenset(notes)
-
-    def new_among(self, notes: Iterable[DeletionNote]) -> list[DeletionNote]:
-        """Return those of `notes` that are due after `ts`, and did not exist then."""
-        return [note for note in notes if note.due_ts > self.ts and note not in self._notes]
-
-
 class History(Protocol):
     """The time, the safe point and the locks of a cluster or an embedded store. Each call has the client's timeout."""
 
@@ -114,8 +87,8 @@ class History(Protocol):
         """Return the timestamp of the last restore or copy into a range of wire keys, or 0."""
         ...
 
-    async def notes_due_after(self, after_ts: int, ts: int) -> list[DeletionNote]:
-        """Return the notes of range deletes that are due after `after_ts`, as of `ts`."""
+    async def range_delete_since(self, start_key: bytes, end_key: bytes, ts: int) -> str:
+        """Describe a range delete that has bypassed transactions in a range of wire keys after `ts`, or return ""."""
         ...
 
     async def set_barrier(self, name: str, ts: int, ttl_s: int) -> None:

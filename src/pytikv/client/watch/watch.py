@@ -35,10 +35,9 @@ class Handled(Protocol):
 class AsyncWatch[C: Committed]:
     """The changes of a range, returned by `watch`. It has one reader at a time; anybody may call `close`.
 
-    The loop ends only with `close`, or with an error: SnapshotTooOld after a range delete or a restore, or if garbage
-    collection removed changes that were not delivered yet; WatchBroken, UnsupportedByServer, ClientClosed, or
-    DeadlineExceeded inside `pytikv.deadline`. The watch recovers from all other failures by itself, and `lag` shows
-    what it waits for.
+    The loop ends only with `close`, or with an error: SnapshotTooOld after a restore, or if garbage collection removed
+    changes that were not delivered yet; WatchBroken, UnsupportedByServer, ClientClosed, or DeadlineExceeded inside
+    `pytikv.deadline`. The watch recovers from all other failures by itself, and `lag` shows what it waits for.
     """
 
     def __init__(self, connection: Connection, plan: WatchPlan, start: Callable[[], Coroutine[Any, Any, Feed]]) -> None:

@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Generator, Iterable, Iterator, 
 from itertools import islice
 from typing import Any, Final
 
-from pytikv.client.arguments import prefix_end
+from pytikv.client.arguments import prefix_to_delete
 from pytikv.errors import ServerError, TikvError
 
 type Steps[T] = Generator[Any, Any, T]
@@ -79,9 +79,9 @@ class Store(ABC):
     def load(self, pairs: Iterable[tuple[bytes, bytes]]) -> Steps[None]:
         """Write many records."""
 
-    @abstractmethod
     def clear(self, prefix: bytes) -> Steps[None]:
         """Delete all records whose key begins with `prefix`."""
+        yield self._client.delete_range(*prefix_to_delete(prefix))
 
     def read(self, key: bytes) -> Steps[Codes]:
         if (yield self.snapshot().get(key)) is None:
@@ -127,9 +127,6 @@ class RawStore(Store):
     def load(self, pairs: Iterable[tuple[bytes, bytes]]) -> Steps[None]:
         for batch in _batches(pairs):
             yield self._client.batch_put(batch)
-
-    def clear(self, prefix: bytes) -> Steps[None]:
-        yield self._client.delete_range(prefix, prefix_end(prefix))
 
 
 class TxnStore(Store):
@@ -177,17 +174,6 @@ class TxnStore(Store):
     def load(self, pairs: Iterable[tuple[bytes, bytes]]) -> Steps[None]:
         for batch in _batches(pairs):
             yield from self.change({}, batch)
-
-    def clear(self, prefix: bytes) -> Steps[None]:
-        # A range delete would end the log and the copy of everyone who follows the keyspace.
-        def delete(txn: Any) -> Steps[None]:
-            yield txn.batch_delete(keys)
-
-        start, end = prefix, prefix_end(prefix)
-        while found := (yield self.collect(self.snapshot().scan(start, end, limit=_LOAD_KEYS, keys_only=True))):
-            keys = [key for key, _ in found]
-            yield from self.transact(delete)
-            start = keys[-1] + b"\0"
 
 
 def _batches(pairs: Iterable[tuple[bytes, bytes]]) -> Iterator[dict[bytes, bytes]]:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
 
+from pytikv.calls.outcome import counted
 from pytikv.client.arguments import prefix_end
 from pytikv.errors import Outcome, TikvError
 from pytikv.files.escape import escape, unescape
@@ -28,7 +29,7 @@ from pytikv.tools.cli.pairs import PairFlags
 from pytikv.tools.cli.session import transaction_client
 
 if TYPE_CHECKING:
-    from pytikv import Snapshot, Transaction
+    from pytikv import Progress, Snapshot, Transaction
 
 
 # Quotes work as in a shell, but a backslash escapes only a quote: the others belong to the escapes of keys and values.
@@ -108,8 +109,7 @@ def txn(
         options["isolation"] = isolation
     if deletes_range:
         start, stop = _range(operations, flags.url, yes=yes, is_open=all_)
-        # A step writes every key that it reads. A serializable check would only fail steps beside steady inserts.
-        deleted = _delete_range(flags.url, start, stop, {"isolation": "SI", **options})
+        deleted = _delete_range(flags.url, start, stop, options)
         output.result({"deleted": deleted}, f"deleted {output.amount(deleted, 'key')}", as_json=flags.as_json)
         return
     with transaction_client(flags.url, reads=not writes) as client:
@@ -169,16 +169,20 @@ def _range(words: list[str], url: str, *, yes: bool, is_open: bool) -> tuple[byt
 
 def _delete_range(url: str, start: bytes, end: bytes, options: dict[str, Any]) -> int:
     """Delete the keys of a range, and return their number. `options` are those of `run`."""
-    from pytikv.client.txn.for_tables.range_deletes import delete_first
+    from pytikv.client.txn.admin.range_deletes import delete_range
+    from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
+
+    def note(progress: Progress) -> None:
+        nonlocal deleted
+        deleted = progress.items
 
     deleted = 0
     with transaction_client(url, reads=True) as client:
         try:
-            while keys := client.run(delete_first, start, end, disk_full="almost_full", **options):
-                deleted += len(keys)
-                start = keys[-1] + b"\0"
+            backend = backend_of(core_of(client))
+            runtime_of(client).run(counted(delete_range, backend, start, end, on_progress=note, **options))
         except TikvError as error:
-            if not deleted and error.outcome is not Outcome.UNDETERMINED:
+            if error.outcome is not Outcome.UNDETERMINED:
                 raise
             advice = f"at least {deleted:,} keys are deleted; run the command again for the rest"
             raise Failure(str(error), advice=advice, code=UNDETERMINED) from error

@@ -4,6 +4,7 @@ Consumers follow the workload's keys. They suffer the faults of the other client
 they are killed or stop reading, and stores fall silent or run out of memory for them.
 
 In some runs, one more client writes reserved records and their neighboring keys, and one more consumer watches them.
+In some, a client fills a watched range and empties it with `delete_range`, which it repeats after each failure.
 
 When the faults have ended, a last client dies during a commit. Every consumer must then reach the present within
 `_CATCH_UP_S`, while only watches and garbage collection resolve locks. Then `watch_judge` compares the deliveries with
@@ -59,6 +60,13 @@ _RESERVED_KEYS: Final = (
     RESERVED_PREFIX + b"record0",
 )
 """Two records, and the keys directly before and after all records, which a watch must deliver."""
+_DELETER_SHARE: Final = 0.4
+"""The share of the runs with range deletes."""
+_RANGE_DELETER: Final = "range-deleter"
+_RANGE_DELETES: Final = 3
+_DELETER_PREFIX: Final = b"a+"
+_DELETER_KEYS: Final = [_DELETER_PREFIX + b"%d" % number for number in range(8)]
+"""They sort before the workload's keys."""
 _LOOK_S: Final = 0.2
 _SHORTAGES: Final = (
     FeedSettings(memory_quota_bytes=1),
@@ -126,6 +134,7 @@ class _WatchRun(TxnRun):
         if self._has_records:
             start = reserved.choice([b"s", RESERVED_PREFIX, b"a" if options.api_version == "2" else b"s"])
             drawn.append(dataclasses.replace(ConsumerOptions.draw(reserved, options.api_version), start=start, end=b""))
+        self._has_deleter = self.world.rng.child("range deletes").random() < _DELETER_SHARE
         self._consumers = [
             Consumer(f"consumer-{number}", dataclasses.replace(one, **fixed), rng.child(f"consumer {number}"))
             for number, one in enumerate(drawn)
@@ -153,19 +162,44 @@ class _WatchRun(TxnRun):
             await here.sleep(_LOOK_S)
         if self._has_records:
             self.start_client(_RECORD_WRITER)
+        if self._has_deleter:
+            self.start_client(_RANGE_DELETER)
+
+    def borders(self) -> list[bytes]:
+        keys = _DELETER_KEYS if self._has_deleter else []
+        return [*super().borders(), *(self.codec.region_key(self.codec.encode_key(key)) for key in keys)]
 
     async def client(self, rt: SimRuntime, number: int, rng: random.Random) -> None:
-        if rt.name != _RECORD_WRITER:
+        if rt.name not in (_RECORD_WRITER, _RANGE_DELETER):
             await super().client(rt, number, rng)
             return
         client = await self.connect(rt)
-        for _ in range(_RECORD_WRITES):
-            await attempt(self._write_records(client, rng))
+        for _ in range(_RECORD_WRITES if rt.name == _RECORD_WRITER else _RANGE_DELETES):
+            if rt.name == _RECORD_WRITER:
+                await attempt(self._write_records(client, rng))
+            else:
+                await attempt(self._delete_range(rt, client, rng))
             await rt.sleep(rng.expovariate(1 / self.options.pause_seconds))
         await attempt(client.close())
 
+    async def _delete_range(self, rt: SimRuntime, client: AsyncTransactionClient, rng: random.Random) -> None:
+        """Write `_DELETER_KEYS`, and delete a range of them. Exactly that range must go, and only from now on."""
+        pairs = dict.fromkeys(_DELETER_KEYS, rng.randbytes(rng.choice([4, 300])))
+        await client.run(lambda txn: txn.batch_put(pairs))
+        before = await client.snapshot()
+        start, end = sorted(rng.sample(_DELETER_KEYS, 2))
+        while True:
+            with contextlib.suppress(TikvError):
+                await client.delete_range(start, end)
+                break
+            await rt.sleep(_RETRY_S)
+        left = {key: value for key, value in pairs.items() if not start <= key < end}
+        for snapshot, expected in ((client.snapshot(), left), (before, pairs)):
+            if (found := await snapshot.batch_get(_DELETER_KEYS)) != expected:
+                raise AssertionError(f"after delete_range({start!r}, {end!r}), a snapshot has {sorted(found)}")
+
     async def _write_records(self, client: AsyncTransactionClient, rng: random.Random) -> None:
-        """Leave the note of a range delete, or change some of `_RESERVED_KEYS` in one transaction."""
+        """Leave the note of a destroyed range, or change some of `_RESERVED_KEYS` in one transaction."""
         # The note would rightly end a watch of the whole keyspace. No range is deleted: the judge needs all versions.
         if all(consumer.options.start for consumer in self._consumers) and rng.random() < 0.3:
             await leave_note(client._backend, b"0", b"1")
@@ -201,13 +235,15 @@ class _WatchRun(TxnRun):
         while not self.failures and not all(consumer.is_stopped for consumer in self._consumers):
             await here.sleep(_LOOK_S)
         if self._has_records:
-            await self._resolve_record_locks(here)
+            await self._resolve_locks(here, RESERVED_PREFIX)
+        if self._has_deleter:
+            await self._resolve_locks(here, _DELETER_PREFIX)
         await super().finish(here)
 
-    async def _resolve_record_locks(self, here: SimRuntime) -> None:
-        """Read the reserved keys, because the last check allows no lock."""
+    async def _resolve_locks(self, here: SimRuntime, prefix: bytes) -> None:
+        """Read the keys with `prefix`, because the last check allows no lock."""
         async with await self.connect(here, timeout=_CATCH_UP_S) as client:
-            async for _ in client.snapshot().scan_prefix(RESERVED_PREFIX):
+            async for _ in client.snapshot().scan_prefix(prefix):
                 pass
 
     async def _catch_up(self, here: SimRuntime, ts: int, deadline: float) -> None:

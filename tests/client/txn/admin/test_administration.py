@@ -222,13 +222,11 @@ def test_many_locks_take_many_pages(
 
 
 @pytest.mark.long(after=3, on_tikv=True)
-@pytest.mark.parametrize("method", ["delete_range", "unsafe_destroy_range"])
-def test_deleting_a_range_removes_all_versions(db: pytikv.TransactionClient, method: str) -> None:
+def test_destroying_a_range_removes_all_versions(db: pytikv.TransactionClient) -> None:
     put(db, {b"a": b"1", b"b": b"1", b"c": b"1" * 1000, b"d": b"1"})
     moment = put(db, {b"b": b"2", b"c": b"2"})
-    remove = getattr(db, method)
+    remove = db.unsafe_destroy_range
     remove(b"b", b"b")
-    remove(b"c", b"b")
     remove(b"b", b"d")
     assert list(db.snapshot().scan()) == [(b"a", b"1"), (b"d", b"1")]
     assert list(db.snapshot(moment).scan()) == [(b"a", b"1"), (b"d", b"1")]
@@ -242,11 +240,9 @@ def test_unbounded_ranges_end_with_the_keyspace(db: pytikv.TransactionClient) ->
     put(db, {b"a": b"1", b"\xff": b"1"})
     if db.config.api_version == 1:
         with pytest.raises(pytikv.InvalidArgument, match="needs an end"):
-            db.delete_range(None, None)
-        with pytest.raises(pytikv.InvalidArgument, match="needs an end"):
-            db.unsafe_destroy_range(None, b"")
+            db.unsafe_destroy_range(None, None)
         return
-    db.delete_range(None, None)
+    db.unsafe_destroy_range(None, None)
     assert list(db.snapshot().scan()) == []
 
 

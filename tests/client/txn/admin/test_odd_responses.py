@@ -8,9 +8,8 @@ from unittest import mock
 import pytest
 
 import pytikv
-from pytikv.client.txn.admin import mvcc, ranges
+from pytikv.client.txn.admin import mvcc, range_deletes, ranges
 from pytikv.client.txn.admin.locks import list_locks
-from pytikv.client.txn.admin.range_task import Progress
 from pytikv.client.txn.backend.key_batches import scatter_one
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from tests.support.cases import only
@@ -141,34 +140,42 @@ async def test_destroying_a_range_names_the_stores_that_failed(node):
 
     node.send_to_all_stores = send_to_all_stores
     with pytest.raises(pytikv.ServerError, match=r"2 of 3 stores .*\(two: full; three: down\)") as caught:
-        await ranges.unsafe_destroy_range(node, b"a", b"b")
+        await range_deletes.unsafe_destroy_range(node, b"a", b"b")
     assert (caught.value.outcome, caught.value.retryable) == (pytikv.Outcome.UNDETERMINED, True)
 
 
 @simulated
 async def test_removing_an_empty_range_sends_nothing(node):
-    for remove in (ranges.delete_range, ranges.unsafe_destroy_range):
+    for remove in (range_deletes.delete_range, range_deletes.unsafe_destroy_range):
         await remove(node, b"a", b"a")
     assert not node.steps
 
 
+def destroy_on(node):
+    async def send_to_all_stores(rpc, request, call):
+        node.steps.append((rpc.name, request))
+        return [("one", kvrpcpb.UnsafeDestroyRangeResponse())]
+
+    node.send_to_all_stores = send_to_all_stores
+    return range_deletes.unsafe_destroy_range(node, b"a", b"b")
+
+
 @simulated
-async def test_a_range_delete_fails_only_if_its_followers_cannot_be_stopped_beforehand(node):
+async def test_destroying_a_range_fails_only_if_its_followers_cannot_be_stopped_beforehand(node):
     node.faults = [Fault("KvScan", "drop request")]
-    assert (await error_of(ranges.delete_range(node, b"a", b""))).outcome is pytikv.Outcome.NOT_APPLIED
+    assert (await error_of(destroy_on(node))).outcome is pytikv.Outcome.NOT_APPLIED
     node.steps, node.faults = [], [Fault("KvScan", "fail", 1)]
-    told = []
-    await ranges.delete_range(node, b"a", b"b", on_progress=told.append)
+    await destroy_on(node)
     announcement = ["KvPrewrite", "KvScan"]
-    assert [name for name in node.names() if name != "timestamp"] == [*announcement, "KvDeleteRange", *announcement]
-    assert told[-1] == Progress(regions=1, items=0, position=None)
+    sent = [name for name in node.names() if name != "timestamp"]
+    assert sent == ["KvScanLock", *announcement, "UnsafeDestroyRange", *announcement]
 
 
 @simulated
 async def test_a_range_stays_if_its_note_cannot_be_written(node):
     node.faults = [Fault("KvPrewrite", "fail")]
-    assert (await error_of(ranges.delete_range(node, b"a", b"b"))).outcome is pytikv.Outcome.NOT_APPLIED
-    assert "KvDeleteRange" not in node.names()
+    assert (await error_of(destroy_on(node))).outcome is pytikv.Outcome.NOT_APPLIED
+    assert "UnsafeDestroyRange" not in node.names()
 
 
 @simulated

@@ -22,7 +22,7 @@ def write_range_deletes(db):
     """One delete has both bounds, and its end has a `/` in Base64. The other has no end."""
     db.run(lambda txn: txn.batch_put({b"a": b"1", b"m\xfb\xff": b"2", b"n": b"3", b"z": b"4"}))
     db.delete_range(b"m\xfb\xef", b"m\xff\xff")
-    db.unsafe_destroy_range(b"x", b"")
+    db.unsafe_destroy_range(b"x", None)
 
 
 @pytest.fixture

@@ -1,14 +1,9 @@
 """What tables and backups use of transactions beyond their public methods."""
 
-import itertools
-import random
-import types
-
 import pytest
 
 from pytikv.client.txn.batches import step_size
-from pytikv.client.txn.for_tables import access, range_deletes
-from pytikv.client.txn.for_tables.range_deletes import delete_first
+from pytikv.client.txn.for_tables import access
 from pytikv.client.txn.options import ReadOptions
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from tests.support.txn_world import error_of, simulated
@@ -75,40 +70,3 @@ async def test_a_step_counts_keys_new_values_and_the_values_that_it_replaces(nod
         for limit, reported in ((size - 1, size), (size - 200, size), (size - 201, size - 200)):
             monkeypatch.setattr(step_size, "STEP_BYTES", limit)
             assert (await error_of(step_size.check_step(txn))).size_bytes == reported
-
-
-def test_a_range_is_deleted_in_transactions_of_a_mebibyte(db):
-    with db.begin() as txn:
-        txn.batch_put({b"a": bytes(2**20 - 2), b"b": b"", b"c": b"", b"d": b""})
-    assert [db.run(delete_first, b"a", b"d") for _ in range(3)] == [[b"a", b"b"], [b"c"], []]
-
-
-@pytest.mark.long(after=1)
-@pytest.mark.parametrize("seed", range(8))
-def test_a_step_of_a_range_delete_ends_at_its_first_limit(db, monkeypatch, seed):
-    monkeypatch.setattr(range_deletes, "_MOST_PAIRS", 7)
-    monkeypatch.setattr(range_deletes, "_MOST_BYTES", 100)
-    draw = random.Random(seed)
-    pairs = {b"k" + bytes(n): bytes(draw.choice([1, 1, 1, 20, 150])) for n in range(20)}
-    db.run(lambda txn: txn.batch_put(pairs))
-    *left, end = pairs
-    while left:
-        sizes = itertools.accumulate(len(key) + len(pairs[key]) for key in left)
-        count = min(7, sum(size < 100 for size in sizes) + 1)
-        assert db.run(delete_first, b"k", end) == left[:count]
-        del left[:count]
-    assert list(dict(db.snapshot().scan_prefix(b"k"))) == [end]
-
-
-def test_a_step_of_a_range_delete_reads_no_more_large_values_than_it_deletes(db, monkeypatch):
-    monkeypatch.setattr(range_deletes, "_MOST_BYTES", 1000)
-    db.run(lambda txn: txn.batch_put({b"k%02d" % n: bytes(400) for n in range(20)}))
-    limits = []
-    with db.begin() as txn:
-
-        def scan(start, end, limit):
-            limits.append(limit)
-            return txn.scan(start, end, limit=limit)
-
-        keys = delete_first(types.SimpleNamespace(scan=scan, delete=txn.delete), b"k", b"l")
-    assert len(keys) == sum(limits) == 3

@@ -32,7 +32,7 @@ def test_conflicts_over_a_note_are_retried(db, monkeypatch):
         await commit(*arguments)
 
     monkeypatch.setattr(CommitCoordinator, "commit", commit_after_conflicts)
-    db.delete_range(b"k", b"l")
+    db.unsafe_destroy_range(b"k", b"l")
     assert conflicts == []
     assert db.snapshot().batch_get([note, b"k"]) == {}
 

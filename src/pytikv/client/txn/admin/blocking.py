@@ -90,20 +90,32 @@ class Administration[CoreT: AsyncAdministration](BlockingBase[CoreT]):
         return self._rt.run(self._core.resolve_locks(start, end, max_ts=max_ts, on_progress=on_progress))
 
     def delete_range(self, start: bytes | None, end: bytes | None, *, on_progress: OnProgress | None = None) -> None:
-        """Remove all versions of all keys of `[start, end)`. Use it only for data that nobody reads or writes.
+        """Delete all keys of `[start, end)` in many small transactions, in several regions at once. None is no limit.
 
-        The call bypasses transactions, so snapshots lose the data too. The removal is not atomic: after an error, a
-        part of the range may be removed. Running backups, copies, exports and watches of these keys fail, and a backup
-        or copy with `--follow` ends permanently. To delete a range as part of a transaction, use the transaction's
-        `delete_range`. To empty a table, use `truncate`, which also resets the table's unfinished jobs.
+        Snapshots, watches and backups see these transactions like any others, and garbage collection frees the space.
+        The call works on almost full disks. It is not atomic: keys that are written meanwhile may survive, and after an
+        error, a part of the range may be deleted. Repeat the call for the rest. `on_progress` is called after each
+        transaction, with the number of deleted keys in `items`.
+
+        pytikv's reserved keys stay, unless the range begins among them. To delete a range atomically, use the
+        transaction's `delete_range`. To empty a table, use `truncate`, which also resets the table's unfinished jobs.
+
+        Raises InvalidArgument if `end` is empty or below `start`, or if the range overlaps the keys of a TiDB that uses
+        the cluster.
         """
         self._rt.run(self._core.delete_range(start, end, on_progress=on_progress))
 
     def unsafe_destroy_range(self, start: bytes | None, end: bytes | None) -> None:
-        """Remove a range directly from the disks of all stores. This cannot be undone.
+        """Remove all versions of the keys of `[start, end)` from the disks of all stores. This cannot be undone.
 
-        The call is faster than `delete_range`, but a replica that returns later may bring data back. The call may take
-        five minutes. Raises ServerError with the stores that failed.
+        Use it only for data that nobody reads, writes or watches. The call bypasses transactions, so snapshots lose the
+        data too, and open watches do not notice. Running backups, copies and exports of these keys fail, and a backup
+        or copy with `--follow` ends permanently. A replica that returns later may bring data back.
+
+        The call first resolves the locks of the keyspace, and raises KeyLocked if a transaction that uses the range
+        does not end within `timeout`. The removal may then take five minutes. Raises ServerError with the stores that
+        failed, and InvalidArgument like `delete_range`. With API v1, the range needs both bounds, and must have no raw
+        keys.
         """
         self._rt.run(self._core.unsafe_destroy_range(start, end))
 

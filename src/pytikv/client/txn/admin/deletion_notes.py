@@ -1,9 +1,9 @@
-r"""The notes that tell backups, exports and watches of a range delete.
+r"""The notes that tell backups, exports and starting watches of a range delete that has bypassed transactions.
 
-A range delete removes old versions too, and sends no change to watches. So it commits one note before it deletes, and
-another one afterwards. A reader that depends on the timestamp T has lost data if a note for its keys exists now, and
-did not exist at T. The first note stops a reader that ends during the delete, and the second one a reader that began
-during the delete.
+Such a delete is `unsafe_destroy_range`, or the `delete_range` of a client of version 0.7. It removes old versions too,
+and sends no change to watches. So it commits one note before it deletes, and another one afterwards. A reader that
+depends on the timestamp T has lost data if a note for its keys exists now, and did not exist at T. The first note stops
+a reader that ends during the delete, and the second one a reader that began during the delete.
 
 The key of a note is `\xff\xffpytikv/unfinished/record/~~deleted/DUE:TS:START:END`. DUE is a timestamp by which the note
 should commit, and TS is the start_ts of its transaction, both in 16 hex digits. START and END are the range in Base64.
@@ -20,7 +20,7 @@ import base64
 import contextlib
 import operator
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from pytikv.calls.outcome import uncounted
 from pytikv.client.arguments import prefix_end
@@ -33,7 +33,6 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.client.unfinished import DELETION_NOTE_PREFIX
 from pytikv.client.watch.changes import HIDDEN_SOURCE
-from pytikv.client.watch.stores import DeletionNote, SeenNotes
 from pytikv.errors import DeadlineExceeded, StorageError, TikvError, format_key
 from pytikv.types import LOGICAL_BITS, Timestamp
 
@@ -41,11 +40,26 @@ NOTE_VALUE: Final = encode_record("delete_range", [], 0)
 LEAD_MS: Final = 1000
 """The time that a note's first commit attempt may take. Readers see each note in their scans for this long."""
 MARGIN_MS: Final = 60_000
-"""A note is deleted when the safe point is this far past it, so that open watches have time to find it."""
+"""A note is deleted when the safe point is this far past it, so that the polling watches of 0.7 can find it."""
 _ATTEMPTS: Final = 5
 _BORDER_BYTES: Final = 1024
 """Longer range bounds are rounded outwards, so that the key of a note stays within the size limit for keys."""
 _REMOVED_AT_ONCE: Final = 1024
+
+
+class DeletionNote(NamedTuple):
+    """The note of a range delete. `start` and `end` are user keys; an empty end means no limit."""
+
+    due_ts: int
+    """The timestamp by which the note should commit."""
+    ts: int
+    """The start_ts of the note's transaction."""
+    start: bytes
+    end: bytes
+
+    def overlaps(self, start: bytes, end: bytes) -> bool:
+        """Return True if the deleted range has a key in common with a range of user keys."""
+        return (not end or self.start < end) and (not self.end or start < self.end)
 
 
 def encode_note(note: DeletionNote) -> bytes:
@@ -69,7 +83,7 @@ def _key_at(ts: int) -> bytes:
 
 
 def _options() -> TxnOptions:
-    # A range delete is the way to free a disk that is almost full.
+    # Destroying a range is a way to free a disk that is almost full.
     return TxnOptions(isolation="SI", disk_full="almost_full", txn_source=HIDDEN_SOURCE)
 
 
@@ -99,7 +113,7 @@ async def leave_note(backend: TxnBackend, start: bytes, end: bytes) -> None:
     )
 
 
-async def notes_due_after(backend: TxnBackend, after_ts: int, ts: int | None) -> list[DeletionNote]:
+async def _notes_due_after(backend: TxnBackend, after_ts: int, ts: int | None) -> list[DeletionNote]:
     """Return the notes that are due after `after_ts`, as of `ts` (None: now). Raises SnapshotTooOld."""
     snapshot = AsyncSnapshot(backend, ts, ReadOptions())
     pairs = snapshot.scan(_key_at(after_ts + 1), prefix_end(DELETION_NOTE_PREFIX), keys_only=True)
@@ -111,9 +125,10 @@ async def range_delete_since(backend: TxnBackend, ts: int, ranges: Sequence[tupl
 
     Raises SnapshotTooOld.
     """
-    notes = [note for note in await notes_due_after(backend, ts, None) if any(note.overlaps(*one) for one in ranges)]
-    if notes:
-        notes = SeenNotes(ts, await notes_due_after(backend, ts, ts)).new_among(notes)
+    notes = [note for note in await _notes_due_after(backend, ts, None) if any(note.overlaps(*one) for one in ranges)]
+    if notes and ts:
+        earlier = set(await _notes_due_after(backend, ts, ts))
+        notes = [note for note in notes if note not in earlier]
     if not notes:
         return ""
     first = notes[0]

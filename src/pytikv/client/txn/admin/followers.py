@@ -1,6 +1,6 @@
 """The notes that followers keep in the database that they follow. `docs/reference/backup-format.md` has the format.
 
-A follower (`backup --follow`, `copy --follow`) receives no change event for a range delete. So a range delete first
+A follower (`backup --follow`, `copy --follow`) receives no change event for `unsafe_destroy_range`. So that call first
 removes the notes of the followers of its range, and a follower forwards changes only while its note exists.
 """
 
@@ -60,7 +60,7 @@ def decode_note(key: bytes, value: bytes) -> Note:
 
 
 def _options() -> TxnOptions:
-    # A range delete is the way to free a disk that is almost full.
+    # Destroying a range is a way to free a disk that is almost full.
     return TxnOptions(disk_full="almost_full")
 
 

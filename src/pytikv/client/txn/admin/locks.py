@@ -1,11 +1,11 @@
-"""Lists the locks of transactions, and resolves them regardless of their TTL.
+"""Lists the locks of transactions, and resolves them.
 
-Both read a range region by region, `PAGE` locks at a time. `max_version` is the largest start_ts that counts. This
+All calls read a range region by region, `PAGE` locks at a time. `max_version` is the largest start_ts that counts. This
 limit is never later than the present, because a store treats a future timestamp as a broken clock and may end its
 process.
 
-The outcome of each transaction is looked up at its primary key, as readers do. But nothing waits: a transaction below
-`max_version` that is still running is rolled back. Garbage collection needs this.
+The outcome of each transaction is looked up at its primary key, as readers do. But `resolve_locks` does not wait: a
+transaction below `max_version` that is still running is rolled back. Garbage collection needs this.
 
 Before 7.6, TiKV leaves out the pessimistic locks that it keeps in memory. Garbage collection stays safe: such a lock
 has no value, so a writer that meets it later rolls it back, whatever became of the record at its primary key.
@@ -28,7 +28,7 @@ from pytikv.client.requests.call import Call
 from pytikv.client.txn.admin.range_task import OnProgress, Progress, RangeTask
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.backend.key_errors import key_error, user_key
-from pytikv.client.txn.locks.decisions import without_mark
+from pytikv.client.txn.locks.decisions import LockGroup, group_locks, without_mark
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.codec.api import KeyCodec
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -172,3 +172,32 @@ async def resolve_locks(
         return _count(locks), rest
 
     return await RangeTask(backend, start_key, end_key, step, on_progress=on_progress).run()
+
+
+async def release_range(backend: TxnBackend, start_key: bytes, end_key: bytes) -> None:
+    """Resolve the keyspace's locks as a reader does, until none depends on a record in a range of wire keys.
+
+    Running transactions are never rolled back. The call waits for those that depend on the range, and raises KeyLocked
+    if one does not end in time. Transactions that begin during the call are ignored.
+    """
+    version = await _until_now(backend, None)
+    resolver = LockResolver.of(backend)
+
+    def depends(group: LockGroup) -> bool:
+        # The outcome of an async commit is in the records of all its keys, which only its primary lock lists.
+        keys = (group.primary, *group.locks)
+        return group.first.use_async_commit or any(start_key <= key < end_key for key in keys)
+
+    async def step(piece: Piece, call: Call) -> tuple[int, bytes | None]:
+        met = 0
+        while True:
+            locks, rest = await scan_page(backend, piece, version, call)
+            await resolver.resolve_for_write(locks, 0, call)
+            if not any(map(depends, group_locks(locks))):
+                return met, rest
+            met += 1
+            await call.backoffer.backoff(backoff.TXN_LOCK_FAST, "a running transaction uses the range")
+
+    # A transaction that was waited for may have left locks in a region that the same pass had already searched.
+    while (await RangeTask(backend, *backend.codec.encode_range(b"", b""), step).run()).items:
+        pass

@@ -34,7 +34,7 @@ class Progress:
     regions: int
     """Number of regions that are done."""
     items: int
-    """Number of items in them, for example resolved locks."""
+    """Number of items so far, for example resolved locks or deleted keys."""
     position: bytes | None
     """Key up to which everything is done. None: the whole range."""
 
@@ -110,6 +110,8 @@ class RangeTask:
                     self._regions += 1
                 else:
                     left.append(part._replace(start_key=rest))
+                if left:
+                    self._tell()
         except TikvError as error:
             start, end = self._shown(piece.start_key, "the beginning"), self._shown(piece.end_key, "the end")
             error.add_note(f"while working on the keys from {start} to {end}")

@@ -28,7 +28,7 @@ import math
 from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
-from pytikv._support.interrupts import ignore_timeout, pass_interrupt
+from pytikv._support.interrupts import ignore_timeout
 from pytikv.calls.current import forget_ambient, on_behalf
 from pytikv.client.lifetime import open_connections
 from pytikv.client.requests.background_limits import BackgroundLimits, current_limits
@@ -164,6 +164,15 @@ class Background:
             idle.set_result(None)
 
     async def drain(self, deadline: float) -> bool:
+        """Like `wait_until_idle`, for a client that closes. Logs a warning if jobs are left."""
+        if await self.wait_until_idle(deadline):
+            return True
+        with self._lock:
+            left = self._running + len(self._queue)
+        logger.warning("%d background jobs were dropped when the client closed: readers will resolve their locks", left)
+        return False
+
+    async def wait_until_idle(self, deadline: float) -> bool:
         """Wait until all jobs are done, at most until `deadline` (a value of `rt.now()`); return whether they are."""
         while self.unanswered:
             job = self.unanswered.popitem()[1]
@@ -175,17 +184,10 @@ class Background:
             if self._idle is None:
                 self._idle = SharedFuture()
             idle = self._idle
-        try:
+        with ignore_timeout():
             await self._rt.wait(idle, deadline)
-        except TimeoutError:
-            pass_interrupt()
-            with self._lock:
-                left = self._running + len(self._queue)
-            logger.warning(
-                "%d background jobs were dropped when the client closed: readers will resolve their locks", left
-            )
-            return False
-        return True
+            return True
+        return False
 
 
 async def _run(job: Job) -> bool:

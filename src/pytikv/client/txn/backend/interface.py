@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from pytikv.client.connections.rpcs import Rpc
+    from pytikv.client.raw.backend import RawBackend
     from pytikv.client.regions.features import Feature
     from pytikv.client.requests.by_region import Piece
     from pytikv.client.requests.call import Call
@@ -253,6 +254,10 @@ class TxnBackend(Backend, Protocol):
 
     def watched_stores(self, *, any_version: bool) -> Stores:
         """Return the regions and change streams for a new watch. `any_version`: see the option of `watch`."""
+        ...
+
+    def raw_view(self) -> RawBackend:
+        """Return a view of all raw keys in the column family `default`. Only for API v1; do not close the view."""
         ...
 
     async def check_consistency(self) -> Consistency:

@@ -177,8 +177,8 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
     ) -> Watch[Change]:
         """Return the committed changes of the keys with `prefix`, or of `[start, end)`, for a `with` statement.
 
-        Each change comes once, and whole transactions come in commit order. The stores do not report garbage collection
-        and transactions with a `txn_source` above 255. A range delete in the watched keys raises SnapshotTooOld.
+        Each change comes once, and whole transactions come in commit order. The stores do not report garbage
+        collection, `unsafe_destroy_range`, and transactions with a `txn_source` above 255.
 
         Args:
             prefix: the beginning of the keys. Without a prefix or a range, all keys are watched.
@@ -198,7 +198,7 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
             any_version: allow the versions of TiKV that a watch can crash, for builds that have the fix.
 
         Raises InvalidArgument, UnsupportedByServer, and SnapshotTooOld if `start_ts` is below the GC safe point, or
-        before a range delete or a restore in the watched keys.
+        before an `unsafe_destroy_range` or a restore in the watched keys.
         """
         # By hand: a blocking watch has begun when this method returns.
         from pytikv.client.watch.blocking import Watch

@@ -141,8 +141,9 @@ class Transaction(Scans[AsyncTransaction], HasNoSet):
         inserts a key into the range meanwhile, the commit of a serializable transaction raises ReadConflict. With other
         isolation levels, that key survives.
 
-        Raises TransactionTooLarge if the keys exceed `max_txn_bytes`, and InvalidArgument in a pipelined transaction.
-        With `strict`, it also raises InvalidArgument if a key belongs to a table that this process declares.
+        None is no limit. Raises TransactionTooLarge if the keys exceed `max_txn_bytes`. Raises InvalidArgument if `end`
+        is empty or below `start`, in a pipelined transaction, and with `strict` if a key belongs to a table that this
+        process declares.
         """
         self._rt.run(self._core.delete_range(start, end))
 

@@ -20,7 +20,7 @@ from typing import Any
 
 from pytikv.calls.current import end_of_call
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
-from pytikv.client.pages import Page, Pair, ScanSpec, Span, after_key, fewer
+from pytikv.client.pages import Page, Pair, ScanSpec, Span, after_key, fewer, outside
 from pytikv.client.pieces import after_piece
 from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.scanning import Scan
@@ -29,7 +29,7 @@ from pytikv.client.txn.gc.visibility import current_long_read
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.client.txn.state.conditions import OWN_STORE
 from pytikv.client.unfinished import RECORD_PREFIX, hides_records
-from pytikv.codec.api import ABOVE_ALL
+from pytikv.codec.api import ABOVE_ALL, prefix_end
 from pytikv.codec.columns import Columns
 from pytikv.errors import InvalidArgument
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -166,7 +166,14 @@ class _SnapshotPages:
             rest = after_key(span, found.keys[-1], self._reverse)
         if self._keys_only or self._hidden:
             found = self._shown(found)
-        return Page(found, rest, limit)
+        return Page(found, rest and self._past_hidden(rest), limit)
+
+    def _past_hidden(self, rest: Span) -> Span | None:
+        """If `rest` continues among the hidden keys, return its part beyond them, so that no more of them are read."""
+        low, high = rest
+        if not self._hidden or not (high if self._reverse else low).startswith(self._hidden):
+            return rest
+        return next(iter(outside(rest, (self._hidden, prefix_end(self._hidden)))), None)
 
     def _shown(self, found: Columns) -> Columns:
         if self._keys_only:

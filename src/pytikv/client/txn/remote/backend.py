@@ -40,7 +40,7 @@ from pytikv.client.txn.gc.pd_gc import PdGc
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.txn.writes.cleanup import Post
 from pytikv.client.txn.writes.plan import PREWRITE_BYTES
-from pytikv.codec.api import KeyCodec
+from pytikv.codec.api import KeyCodec, raw_v1
 from pytikv.codec.columns import decode_batch, decode_columns
 from pytikv.codec.hot_raw import UNUSUAL
 from pytikv.codec.hot_txn import decode_get, encode_get
@@ -65,6 +65,7 @@ from pytikv.wire.batch_commands import Tell
 from pytikv.wire.errors import RpcError, Status
 
 if TYPE_CHECKING:
+    from pytikv.client.raw.backend import RawBackend
     from pytikv.client.watch.stores import Stores
 
 _CACHED_CONTEXTS: Final = 256
@@ -286,6 +287,11 @@ class RemoteTxn(RemoteView):
             cached = self.shared.setdefault(SafeTimestamp, SafeTimestamp(self._cluster, Visibility.of(self)))
             self.shared[STOP_SAFE_TIMESTAMP] = cached.stop
         return await cached.get(deadline)
+
+    def raw_view(self) -> RawBackend:
+        from pytikv.client.raw.remote import RemoteRaw
+
+        return RemoteRaw(self._cluster, self.config.replace(cf="default"), raw_v1())
 
     def watched_stores(self, *, any_version: bool) -> Stores:
         from pytikv.client.watch.remote import ClusterStores

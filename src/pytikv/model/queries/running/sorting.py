@@ -299,7 +299,7 @@ class RereadingSort:
             again = await self._path.read_again(missing)
             found = dict(zip(again.encoded_keys(), again.rows, strict=True))
             rows = [row._replace(row=found.get(row.key, row.row)) for row in rows]
-        # `delete_range` removes rows from earlier snapshots too.
+        # `unsafe_destroy_range` removes rows from earlier snapshots too.
         page = page_of([row for row in rows if row.row is not None])
         page.rows = in_form(self._records, page.rows, self._sorting.fields_needed(self._records), self._sorting.fields)
         return page

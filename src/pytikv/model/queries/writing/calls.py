@@ -10,7 +10,10 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.jobs.arguments import check_name
 from pytikv.model.errors import read_only, shown
+from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition
 from pytikv.model.queries.language.formulas import Assignments
+from pytikv.model.queries.language.leaves import Contains, EndsWith, FoldedContains, FoldedStartsWith, StartsWith
+from pytikv.model.queries.language.nested import Nested
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import AS_LIST, subqueries_of
 from pytikv.model.queries.per_table import Queries
@@ -152,8 +155,28 @@ class Writes:
 
     def _require_condition(self, name: str) -> None:
         query, schema = self._query, self._rows.schema
-        if not query.scan and not query.may_exclude_rows(schema):
+        if query.scan:
+            return
+        narrowing = tuple([condition for condition in query.conditions if not _accepts_any_string(condition)])
+        if not query.with_conditions(narrowing).may_exclude_rows(schema):
             raise self._rows.records.error(
                 f"needs a condition for {name}, and this query has none that could exclude a row: for all rows, call "
                 "allow_scan()"
             )
+
+
+def _accepts_any_string(condition: Condition) -> bool:
+    """Return True for a condition such as `startswith("")`, which can exclude only rows that have no string."""
+    match condition.resolved():
+        case StartsWith(text=part) | EndsWith(text=part) | Contains(part=part):
+            return isinstance(part, (str, bytes)) and not part
+        case FoldedStartsWith(text=part) | FoldedContains(text=part):
+            return not part
+        case Nested(inner=inner):
+            return _accepts_any_string(inner)
+        case AllOf(parts=parts):
+            return all(map(_accepts_any_string, parts))
+        case AnyOf(parts=parts):
+            return any(map(_accepts_any_string, parts))
+        case _:
+            return bool(condition.constant())

@@ -94,6 +94,8 @@ def restore(
         return
     if source is None:
         raise Failure("the folder of the backup is missing", advice="run `pytikv restore FOLDER`", code=USAGE)
+    if replace:
+        _refuse_empty(scope)
     request = RestoreRequest(
         source=source,
         store=url,
@@ -107,11 +109,9 @@ def restore(
         allow_partial=allow_partial,
         to=log_moment(to),
     )
-    if replace:
-        _refuse_empty(scope)
-        if not yes:
-            names = [_table_text(name, request.scope.prefix) for name in request.names.values()]
-            confirm_deletion(" and ".join(names) or f"{scope.keys_text()} in the backup's range", url)
+    if replace and not yes:
+        names = [_table_text(name, request.scope.prefix) for name in request.names.values()]
+        confirm_deletion(" and ".join(names) or f"{scope.keys_text()} in the backup's range", url)
     try:
         with workers.executor() as executor:
             carry_out("restore", partial(run_restore, request), as_json=as_json, executor=executor)

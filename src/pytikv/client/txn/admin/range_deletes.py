@@ -1,0 +1,205 @@
+"""The two ways in which a client deletes a range of any size. After a failure, either can be repeated.
+
+`delete_range` works in *steps*. Each is an ordinary transaction that deletes the next keys of one region.
+
+`unsafe_destroy_range` removes the files on each store, with all versions and locks. A record in the range may be the
+only proof that a transaction has committed its keys outside the range, so such locks are resolved first. The call
+leaves notes for the readers of the range (`deletion_notes`), and stops its followers (`followers`).
+
+Sources: client-go tikv/gc.go; TiDB pkg/meta/meta.go and pkg/tablecodec (its keys).
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterable, AsyncIterator
+from functools import partial
+from typing import Any, Final
+
+from pytikv.calls.current import effective
+from pytikv.client.connections.rpcs import UNSAFE_DESTROY_RANGE
+from pytikv.client.pages import Paging, Pair, ScanSpec, Span, outside
+from pytikv.client.raw.client import raw_scan
+from pytikv.client.raw.range_guard import is_version
+from pytikv.client.requests.by_region import Piece
+from pytikv.client.requests.call import Call
+from pytikv.client.txn.admin.deletion_notes import leave_note, remove_old_notes
+from pytikv.client.txn.admin.followers import stop_followers
+from pytikv.client.txn.admin.locks import release_range
+from pytikv.client.txn.admin.range_task import OnProgress, RangeTask
+from pytikv.client.txn.backend.background import Background
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.for_tables.access import run_alone, snapshot_at
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.client.unfinished import DELETION_NOTE_PREFIX, RESERVED_PREFIX
+from pytikv.codec import memcomparable
+from pytikv.codec.api import prefix_end
+from pytikv.errors import ClientClosed, InvalidArgument, Outcome, ServerError, TikvError, format_key
+from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+
+_MOST_PAIRS: Final = 1024
+_MOST_BYTES: Final = 1 << 20
+"""A watch holds the old values of a whole transaction in memory, so they must stay far below `step_size.STEP_BYTES`."""
+DESTROY_TIMEOUT_S: Final = 300.0
+"""The call waits while the stores remove files."""
+
+_FIRST_KEY: Final = b"\x00"
+_RESERVED: Final = (RESERVED_PREFIX, prefix_end(RESERVED_PREFIX))
+_NOTES: Final = (DELETION_NOTE_PREFIX, prefix_end(DELETION_NOTE_PREFIX))
+_TIDB_BOOTSTRAP_KEY: Final = b"m" + memcomparable.encode(b"BootstrapKey") + b"s".rjust(8, b"\0")
+"""TiDB writes this key at its first start, and never deletes it."""
+_TIDB_RANGES: Final = ((b"mA", b"m["), (b"mmetadata\xff", b"mmetadatb"), (b"t\x80", b"t\x81"))
+"""TiDB's metadata, whose names begin with a capital except for `metadataLock`, and its rows and indexes."""
+
+
+async def refuse_tidb_keys(backend: TxnBackend, start: bytes, end: bytes) -> None:
+    """Raise InvalidArgument if TiDB uses a cluster with API v1, and `[start, end)` overlaps the ranges of its keys."""
+    overlaps = any(start < high and (not end or low < end) for low, high in _TIDB_RANGES)
+    if overlaps and not backend.codec.prefix and await snapshot_at(backend, None).get(_TIDB_BOOTSTRAP_KEY) is not None:
+        raise InvalidArgument(
+            r"TiDB uses this cluster, and the range overlaps its keys, which begin with b'm' or b't\x80'. Nothing was "
+            "deleted: give a range or a prefix that has only your own keys"
+        )
+
+
+# --- in transactions --------------------------------------------------------------------------------------------------
+
+
+async def delete_range(
+    backend: TxnBackend, start: bytes, end: bytes, *, on_progress: OnProgress | None = None, **options: Any
+) -> None:
+    """Delete a range of user keys in steps. `options` are those of `run`, for each step."""
+    if end and start >= end:
+        return
+    await refuse_tidb_keys(backend, start, end)
+    codec = backend.codec
+    spared = codec.encode_range(*(_RESERVED if start < RESERVED_PREFIX else _NOTES))
+
+    async def step(piece: Piece, _: Call) -> tuple[int, bytes | None]:
+        for low, high in outside((piece.start_key, piece.end_key), spared):
+            # Without the keyspace's prefix, nothing is left of the end of a whole keyspace.
+            work = partial(delete_first, start=codec.decode_key(low), end=high[len(codec.prefix) :])
+            # A step writes every key that it reads, so snapshot isolation is enough.
+            if keys := await run_alone(backend, work, disk_full="almost_full", **options):
+                return len(keys), codec.encode_key(keys[-1]) + b"\0"
+        return 0, None
+
+    await RangeTask(backend, *codec.encode_range(start, end), step, on_progress=on_progress).run()
+
+
+async def delete_first(txn: AsyncTransaction, start: bytes, end: bytes) -> list[bytes]:
+    """Delete the first keys of `[start, end)`, up to the size limits of one step. Return them in order."""
+    keys: list[bytes] = []
+    # The size of one pair shows how many to ask for. A whole page of large values would be read again by each call.
+    size, wanted = 0, 1
+    while wanted and size < _MOST_BYTES:
+        found = await _sizes(txn.scan(start, end, limit=wanted), _MOST_BYTES - size)
+        keys += found
+        if len(found) < wanted or (start := keys[-1] + b"\0") == end:
+            break
+        added = sum(found.values())
+        size += added
+        wanted = min(_MOST_PAIRS - len(keys), (_MOST_BYTES - size) * len(found) // max(added, 1) + 1)
+    await txn.batch_delete(keys)
+    return keys
+
+
+async def _sizes(pairs: AsyncIterable[Pair], most_bytes: int) -> dict[bytes, int]:
+    """Return the size of each pair by its key, up to the pair that reaches `most_bytes`."""
+    sizes: dict[bytes, int] = {}
+    async for key, value in pairs:
+        sizes[key] = size = len(key) + len(value)
+        most_bytes -= size
+        if most_bytes <= 0:
+            break
+    return sizes
+
+
+# --- without transactions ---------------------------------------------------------------------------------------------
+
+
+async def unsafe_destroy_range(backend: TxnBackend, start: bytes, end: bytes) -> None:
+    """Remove a range of user keys from the disks of all stores. Raises ServerError with the stores that failed."""
+    low, high = backend.codec.encode_range(start, end)
+    if not high:
+        raise InvalidArgument("destroying a range needs an end in API v1: give a key above all keys in it")
+    if not low:
+        raise InvalidArgument("destroying a range needs a start in API v1: give the smallest key in it")
+    if low >= high:
+        return
+    await refuse_tidb_keys(backend, start, end)
+    if not backend.codec.prefix:
+        await _refuse_raw_keys(backend, (start, end))
+    # A busy client may never become idle. That is safe, because the locks of its commits are resolved like all others.
+    await Background.of(backend).wait_until_idle(backend.call().backoffer.deadline)
+    await release_range(backend, low, high)
+    # Reserved keys sort last, but describe restores, followers and jobs anywhere, also before `start`.
+    spared = backend.codec.encode_range(*(_RESERVED if _FIRST_KEY < start < RESERVED_PREFIX else _NOTES))
+    call = backend.call(effective(backend.rt.now(), max(DESTROY_TIMEOUT_S, backend.config.timeout)))
+    async with _announced(backend, start, end):
+        for start_key, end_key in outside((low, high), spared):
+            await _destroy(backend, kvrpcpb.UnsafeDestroyRangeRequest(start_key=start_key, end_key=end_key), call)
+
+
+async def _refuse_raw_keys(backend: TxnBackend, span: Span) -> None:
+    """Raise InvalidArgument if a store with API v1 has a raw key in `span`, among the long values of transactions."""
+    # The stores remove all keys between the encoded bounds, but the caller may mean those between the given ones.
+    encoded = memcomparable.encode(span[0]), memcomparable.encode(span[1])
+    for start, end in (encoded, *outside(span, encoded)):
+        spec = ScanSpec(start, end, limit=None, reverse=False, keys_only=True, paging=Paging())
+        scan = raw_scan(backend.rt, backend.raw_view(), spec)
+        while page := await scan.next_page():
+            for key, _ in page:
+                if not is_version(key):
+                    raise InvalidArgument(
+                        f"the range has raw keys such as {format_key(key)}, which a store with API v1 would destroy "
+                        "too. Nothing was deleted: use delete_range, which deletes only transactional keys"
+                    )
+
+
+async def _announce(backend: TxnBackend, start: bytes, end: bytes) -> None:
+    await leave_note(backend, start, end)
+    await stop_followers(backend, start, end)
+
+
+@contextlib.asynccontextmanager
+async def _announced(backend: TxnBackend, start: bytes, end: bytes) -> AsyncIterator[None]:
+    """Notify the backups, followers and watches of a range before and after the block that removes the range."""
+    announce = partial(_announce, backend, start, end)
+    try:
+        await announce()
+    except TikvError as error:
+        error.outcome = Outcome.NOT_APPLIED
+        raise
+    is_announced = False
+    try:
+        yield
+        # The range is already removed, so an error from here on would misreport the outcome.
+        with contextlib.suppress(TikvError):
+            await announce()
+            is_announced = True
+            state = await backend.gc_state(backend.call().backoffer.deadline)
+            await remove_old_notes(backend, state.gc_safe_point)
+    finally:
+        # Keys may be gone although the call was cancelled or has run out of time. A background job outlives both.
+        if not is_announced:
+            with contextlib.suppress(ClientClosed):
+                await Background.of(backend).submit(announce, "note of a destroyed range")
+
+
+async def _destroy(backend: TxnBackend, request: kvrpcpb.UnsafeDestroyRangeRequest, call: Call) -> None:
+    answers = await backend.send_to_all_stores(UNSAFE_DESTROY_RANGE, request, call)
+    failed = [f"{address}: {reason}" for address, answer in answers if (reason := _failure(answer))]
+    if failed:
+        raise ServerError(
+            f"{len(failed)} of {len(answers)} stores failed to remove the range; a part may be removed: try again "
+            f"({'; '.join(failed)})",
+            outcome=Outcome.UNDETERMINED,
+            retryable=True,
+        )
+
+
+def _failure(answer: kvrpcpb.UnsafeDestroyRangeResponse | TikvError) -> str:
+    if isinstance(answer, TikvError):
+        return str(answer)
+    return answer.error
