@@ -14,6 +14,7 @@ from pytikv.client.txn.admin.range_task import RangeTask
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
 from pytikv.codec.api import ABOVE_ALL
+from pytikv.observe.key_owners import note_deleted
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
 
@@ -28,6 +29,7 @@ def wipe(url: str, api_version: str) -> None:
             contextlib.suppress(pytikv.ConfigError),
         ):
             _wipe_transactions(db)
+        note_deleted(b"", None)
     with connect_for_admin(pytikv.RawClient, url, api_version=number) as client:
         client.delete_range(None, None)
 

@@ -15,7 +15,7 @@ from pytikv.backup.markers import RESERVED
 from pytikv.backup.moments import show
 from pytikv.backup.spans import KIND_NAMES, KINDS, Kind, Span
 from pytikv.client.base import ConnectTarget
-from pytikv.client.handover import confirm_version, connect_for_admin, use_large_requests
+from pytikv.client.handover import confirm_version, connect_for_admin, put_all, use_large_requests
 from pytikv.client.raw.blocking import RawClient
 from pytikv.client.raw.client import AsyncRawClient
 from pytikv.client.raw.range_guard import STORED_NOTES, is_version
@@ -72,7 +72,7 @@ def edge_key(view: RawClient | Snapshot, span: Span, *, last: bool = False) -> b
 
 def write_all(txn: Transaction, writes: Mapping[bytes, bytes | None]) -> None:
     """Put each value, and delete the keys that have None."""
-    txn.batch_put({key: value for key, value in writes.items() if value is not None})
+    put_all(txn, {key: value for key, value in writes.items() if value is not None})
     txn.batch_delete([key for key, value in writes.items() if value is None])
 
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+import pytikv
 from pytikv.client.txn.for_tables.access import backend_of, core_of
 from pytikv.model import Ref, Table
 from pytikv.model.schema.catalog.leases import Leases
@@ -41,3 +42,14 @@ def test_leases_may_end_at_any_moment_after_a_wipe(db, moment, ending, has_child
     for step, txn in enumerate(story(db, users, docs, has_child)):
         for key in keys if step == moment else ():
             Leases.of(backend_of(core_of(txn)), key).revoke()
+
+
+@pytest.mark.parametrize("wiper", ["writer", "other"])
+def test_after_a_range_delete_the_table_is_new_for_all_clients(new_place, wiper):
+    url, docs = new_place("served v2").url, Table("doc", Doc, key="id", unique=["owner"])
+    with pytikv.connect(url) as writer, pytikv.connect(url) as other:
+        docs.put(writer, Doc(id=1, owner=1))
+        (writer if wiper == "writer" else other).delete_range(None, None)
+        docs.put(writer, Doc(id=2, owner=1))
+        assert docs.by(other, owner=1) == Doc(id=2, owner=1)
+        docs.put(other, Doc(id=3, owner=3))

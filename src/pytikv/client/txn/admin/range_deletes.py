@@ -35,6 +35,7 @@ from pytikv.client.unfinished import DELETION_NOTE_PREFIX, RESERVED_PREFIX
 from pytikv.codec import memcomparable
 from pytikv.codec.api import prefix_end
 from pytikv.errors import ClientClosed, InvalidArgument, Outcome, ServerError, TikvError, format_key
+from pytikv.observe.key_owners import note_deleted
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
 _MOST_PAIRS: Final = 1024
@@ -84,7 +85,10 @@ async def delete_range(
                 return len(keys), codec.encode_key(keys[-1]) + b"\0"
         return 0, None
 
-    await RangeTask(backend, *codec.encode_range(start, end), step, on_progress=on_progress).run()
+    try:
+        await RangeTask(backend, *codec.encode_range(start, end), step, on_progress=on_progress).run()
+    finally:
+        note_deleted(start, end)
 
 
 async def delete_first(txn: AsyncTransaction, start: bytes, end: bytes) -> list[bytes]:
@@ -139,6 +143,7 @@ async def unsafe_destroy_range(backend: TxnBackend, start: bytes, end: bytes) ->
     async with _announced(backend, start, end):
         for start_key, end_key in outside((low, high), spared):
             await _destroy(backend, kvrpcpb.UnsafeDestroyRangeRequest(start_key=start_key, end_key=end_key), call)
+    note_deleted(start, end)
 
 
 async def _refuse_raw_keys(backend: TxnBackend, span: Span) -> None:
