@@ -231,12 +231,13 @@ class Releases(list[Release]):
         """Return a view with all fields.
 
         A wide one can also read the rows that do not fit their types yet. It declares no rules, because a store skips
-        those that a later file removes.
+        those that a later file removes. Under an automatic schema, it must declare the references.
         """
         release, fields = self[number], self[number].fields
         if is_wide:
             fields = {id_: dataclasses.replace(field, type=field.family[0]) for id_, field in fields.items()}
-            tables = {name: _without_rules(table) for name, table in release.tables.items()}
+            is_automatic = number < self.first_migrated
+            tables = {name: _without_rules(table, is_automatic) for name, table in release.tables.items()}
             release = dataclasses.replace(release, tables=tables)
         return self._view(release, "operator", fields, set())
 
@@ -296,9 +297,10 @@ def _changes_children(rule: Rule) -> bool:
     return isinstance(rule, HasParent) and "owner" in rule.reference.fields and rule.reference.on_delete != "restrict"
 
 
-def _without_rules(table: Table) -> Table:
+def _without_rules(table: Table, keeps_references: bool) -> Table:
     indexes = tuple(one for one in table.indexes if not one.is_unique)
-    return dataclasses.replace(table, indexes=indexes, references=(), checks=())
+    references = table.references if keeps_references else ()
+    return dataclasses.replace(table, indexes=indexes, references=references, checks=())
 
 
 def _shown(table: Table, fields: dict[str, Field], hidden: set[object], omitted: dict[str, Any]) -> Table:
