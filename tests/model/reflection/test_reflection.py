@@ -4,6 +4,7 @@ import csv
 import dataclasses
 import datetime
 import decimal
+import gc
 import inspect
 import json
 import pickle
@@ -289,6 +290,8 @@ def test_a_table_that_began_after_its_upgrades_exports_no_column_for_waiting_row
 def test_a_missing_table_is_named_with_its_prefix(db):
     with pytest.raises(WrongType, match="prefix must be bytes, not str"):
         Table.reflect(db, "user", prefix="shop/")
+    # An earlier test may have left a table `user` with text keys, whose catalog key would be refused.
+    gc.collect()
     db.run(lambda txn: txn.batch_put({b"user_1": b"{}", b"catalog_user": b"prices"}))
     for prefix, text in [(b"", "no table 'user':"), (b"shop/", "no table 'user' with the prefix b'shop/':")]:
         with pytest.raises(SchemaError, match=text):

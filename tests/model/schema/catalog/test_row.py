@@ -15,7 +15,7 @@ from tests.support.user_releases import NAME, release
 
 
 def row_of(**members):
-    return CatalogRow.decode(json.dumps(members).encode())
+    return CatalogRow.decode(json.dumps({"indexes": {}, **members}).encode())
 
 
 def declaration(*fields, **options):
