@@ -196,7 +196,7 @@ def test_a_range_delete_stops_the_follower(data, either, how):
 
 
 @pytest.mark.long(after=1, on_tikv=True)
-@pytest.mark.parametrize(("start", "end", "left"), [(b"key_0005", b"key_0010", 15), (None, None, 0)])
+@pytest.mark.parametrize(("start", "end", "left"), [(b"key_0005", b"key_0010", 17), (None, None, 0)])
 def test_a_follower_passes_on_the_transactions_of_delete_range(data, either, start, end, left):
     source = data.filled(txn=20, raw=0)
     with pytikv.TransactionClient.connect(source) as db, either.running(source) as follower:

@@ -188,7 +188,7 @@ def test_a_marker_of_the_first_format_is_continued(data, run, kind):
 @pytest.mark.needs(OWN_REGIONS)
 def test_a_run_that_was_killed_while_it_deleted_is_not_continued(data, run, monkeypatch):
     target = data.filled(raw=0)
-    monkeypatch.setattr("pytikv.client.txn.for_tables.range_deletes._MOST_PAIRS", 50)
+    monkeypatch.setattr("pytikv.client.txn.admin.range_deletes._MOST_PAIRS", 50)
     with monkeypatch.context() as patch:
         transact, calls = Markers.transact, iter(range(2))
         patch.setattr(Markers, "transact", lambda *args: 1 / 0 if next(calls, None) is None else transact(*args))

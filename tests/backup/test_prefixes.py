@@ -33,7 +33,9 @@ def test_commands_do_not_replace_everything_for_an_empty_prefix(data, folder):
     command("restore", folder, "--url", target, "--table", "invoice", *options, code=2)
     command("restore", folder, "--url", target, "--table", "invoice", "--replace", "--yes")
     assert data.txn(target) == before | data.txn(source)
-    restore(folder, target, prefix=b"", replace=True)
+    with pytest.raises(pytikv.InvalidArgument, match="prefix is empty"):
+        restore(folder, target, prefix=b"", replace=True)
+    restore(folder, target, replace=True)
     assert data.txn(target) == data.txn(source)
 
 

@@ -189,7 +189,7 @@ TOO_SLOW = pytest.mark.own_server("takes minutes on real TiKV")
 @pytest.mark.timeout(600)
 def test_each_run_fails_or_its_result_equals_the_model(data, tmp_path, monkeypatch, examples, number):
     monkeypatch.setattr("pytikv.backup.format.parts.BLOCK_PAIRS", 2)
-    monkeypatch.setattr("pytikv.client.txn.for_tables.range_deletes._MOST_PAIRS", 3)
+    monkeypatch.setattr("pytikv.client.txn.admin.range_deletes._MOST_PAIRS", 3)
     # The marker is saved with the first block only, so it is behind when a run is killed.
     monkeypatch.setattr("pytikv.backup.store.writer.SAVE_EVERY_S", 1e3)
     before(monkeypatch, pytikv.TransactionClient, "run", Run.pause)

@@ -21,7 +21,8 @@ from tests.support.paths import ROOT
 
 OPTIONAL = "asyncio grpc pyarrow prometheus_client opentelemetry rich rocksdict uvloop"
 RARE = """ssl tomllib pytikv.backup pytikv.cluster pytikv.k8s pytikv.client.txn.admin.gc
-    pytikv.client.txn.admin.locks pytikv.client.txn.admin.mvcc pytikv.client.txn.admin.ranges"""
+    pytikv.client.txn.admin.locks pytikv.client.txn.admin.mvcc pytikv.client.txn.admin.ranges
+    pytikv.client.txn.admin.range_deletes"""
 OF_TABLES = """pytikv.model.formats.arrow pytikv.model.binding.automatic pytikv.model.patterns
     pytikv.model.bulk pytikv.client.watch
     pytikv.model.upkeep.checks pytikv.model.upkeep.maintenance pytikv.model.upkeep.sweep pytikv.model.upkeep.table_job

@@ -16,6 +16,7 @@ import struct
 from collections.abc import Iterable
 
 _GROUP = 8
+_TS_BYTES = 8
 _PADDING = [b"\x00" * n + bytes([0xFF - n]) for n in range(_GROUP + 1)]
 _SHORT = 64
 # For each size below `_SHORT`: a function that cuts the input into groups, and what follows the last one.
@@ -107,3 +108,11 @@ def decode_border(key: bytes) -> bytes:
     if rest:
         raise ValueError("a region border has bytes after its encoding")
     return decoded
+
+
+def is_version(stored: bytes) -> bool:
+    """Return True if a stored key has the form of an MVCC key: encoded, and followed by a timestamp."""
+    try:
+        return len(decode(stored)[1]) == _TS_BYTES
+    except ValueError:
+        return False

@@ -38,7 +38,6 @@ from pytikv.calls.outcome import count_writes
 from pytikv.client.connections.backoff import Backoffer, RetryRules
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.connections.rpcs import KV_BATCH_GET, KV_GET, KV_PESSIMISTIC_LOCK, KV_SCAN, SPLIT_REGION, Rpc
-from pytikv.client.raw.backend import RawBackend
 from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.call import Call
 from pytikv.client.txn.backend.interface import DEFAULT_CONTEXT, GcBarrier, GcState, RequestContext, TxnBackend
@@ -50,7 +49,6 @@ from pytikv.client.txn.state.buffer import WriteBuffer
 from pytikv.client.txn.state.conditions import OWN_STORE
 from pytikv.client.txn.writes.committer import DirectCommit, undetermined
 from pytikv.client.txn.writes.plan import lock_ttl_ms
-from pytikv.codec.api import raw_v1
 from pytikv.codec.columns import Columns
 from pytikv.embedded.direct_commit import may_be_direct, range_lock_checks, read_count, simple_mutations
 from pytikv.embedded.read_validation import ReadValidation
@@ -212,10 +210,9 @@ class EmbeddedTxn(EmbeddedPd):
     def with_config(self, config: ClientConfig) -> EmbeddedTxn:
         return EmbeddedTxn(self.rt, self._opened._replace(config=config), self._commands, self.shared)
 
-    def raw_view(self) -> RawBackend:
-        from pytikv.embedded.raw import EmbeddedRaw
-
-        return EmbeddedRaw(self.rt, self._opened._replace(config=self.config.replace(cf="default"), codec=raw_v1()))
+    async def first_raw_keys(self, start_key: bytes, end_key: bytes, limit: int) -> Sequence[bytes]:
+        scan = partial(self._store.raw.scan_columns, start_key, end_key, limit, key_only=True)
+        return (await self.rt.run_blocking(scan)).keys
 
     async def close(self) -> None:
         self._commands.disable("the client was closed")

@@ -1,6 +1,7 @@
 """A watch goes on after a rollback without a record, whose lock TiKV's change feed keeps counting."""
 
 import contextlib
+from unittest import mock
 
 import pytest
 
@@ -115,7 +116,8 @@ def test_a_lock_outside_the_range_holds_a_watch_back_only_on_older_stores(db, ti
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("begins_later", [False, True])
 def test_a_watch_goes_on_after_a_range_delete_has_removed_a_lock(db, begins_later, monkeypatch):
-    # Other clients leave no note.
+    # Other clients leave no note, and do not wait for locks.
+    monkeypatch.setattr(range_deletes, "release_range", mock.AsyncMock())
     monkeypatch.setattr(range_deletes, "_announced", lambda *_: contextlib.nullcontext())
     with contextlib.ExitStack() as stack:
         if not begins_later:

@@ -80,11 +80,11 @@ def test_a_failure_half_way_says_so(url, monkeypatch):
 
     def fail_second(txn, start, end):
         if next(calls, None) is None:
-            raise pytikv.DeadlineExceeded("too late")
+            raise pytikv.ServerError("too late")
         return delete_first(txn, start, end)
 
     monkeypatch.setattr("pytikv.client.txn.admin.range_deletes.delete_first", fail_second)
-    done = run("txn", "delete-prefix", "--all", "--yes", "--attempts", "1", "--url", url)
+    done = run("txn", "delete-prefix", "--all", "--yes", "--url", url)
     assert (done.exit_code, done.stderr) == (
         4,
         "error: too late; at least 2 keys are deleted; run the command again for the rest\n",

@@ -105,7 +105,8 @@ def test_range_deletes_of_many_steps_survive_faults(monkeypatch):
     outcomes = [short_run(seed, start=b"a", end=b"c") for seed in range(3)]
     for outcome in outcomes:
         assert outcome.ok, outcome.describe()
-        changes = [change for delivery in outcome.consumers[0].deliveries for change in delivery.changes]
+        deliveries = [delivery for consumer in outcome.consumers for delivery in consumer.deliveries]
+        changes = [change for delivery in deliveries for change in delivery.changes]
         assert any(change.key.startswith(b"a+") and change.value is None for change in changes)
 
 

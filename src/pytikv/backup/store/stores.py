@@ -18,11 +18,12 @@ from pytikv.client.base import ConnectTarget
 from pytikv.client.handover import confirm_version, connect_for_admin, put_all, use_large_requests
 from pytikv.client.raw.blocking import RawClient
 from pytikv.client.raw.client import AsyncRawClient
-from pytikv.client.raw.range_guard import STORED_NOTES, is_version
+from pytikv.client.raw.range_guard import STORED_NOTES
 from pytikv.client.txn.admin import range_deletes
 from pytikv.client.txn.blocking.client import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
+from pytikv.codec.memcomparable import is_version
 from pytikv.errors import (
     CommitUndetermined,
     InvalidArgument,

@@ -62,12 +62,7 @@ def _versions(keys: Sequence[bytes]) -> list[bytes]:
     if not sizes:
         return []
     likely = [key for key in keys if len(key) in sizes and key[-_TS_BYTES - 1] >= _LOWEST_MARKER]
-    return [key for key in likely if is_version(key)]
-
-
-def is_version(stored: bytes) -> bool:
-    """Return True if a key in the column family `default` has the form of an MVCC key: encoded, with a timestamp."""
-    return _transactional_key(stored, _TS_BYTES) is not None
+    return [key for key in likely if memcomparable.is_version(key)]
 
 
 async def _first_recorded(family: RawBackend, encoded: Sequence[bytes], suffix_bytes: int) -> bytes | None:

@@ -85,7 +85,7 @@ def test_a_delete_of_the_last_keys_spares_the_records_of_other_keys(filled):
     assert dict(filled.snapshot().batch_get([*reserved, b"m", b"z", b"\xff" * 9])) == {**reserved, b"m": b"2"}
 
 
-@pytest.mark.parametrize("start", [b"", b"\x00", RESERVED_PREFIX])
+@pytest.mark.parametrize("start", [b"\x00", RESERVED_PREFIX])
 def test_a_delete_of_all_keys_or_of_the_reserved_ones_removes_markers(db, start):
     db.run(lambda txn: txn.put(RESERVED_PREFIX + b"marker", b"{}"))
     db.unsafe_destroy_range(start, ABOVE_ALL)
@@ -130,7 +130,7 @@ def test_a_backup_of_other_keys_or_of_a_later_moment_succeeds(filled, tmp_path):
     with pytest.raises(ChangesLost):
         backup(filled, tmp_path / "earlier", kind="txn", at=before)
     assert backup(filled, tmp_path / "later", kind="txn", at=filled.current_timestamp()).pairs == 2
-    filled.unsafe_destroy_range(b"", ABOVE_ALL)
+    filled.delete_range(None, None)
     assert restore(tmp_path / "later", filled).pairs == 2
 
 

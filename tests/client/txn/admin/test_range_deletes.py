@@ -257,10 +257,12 @@ def test_a_call_that_is_cut_short_leaves_its_second_note(new_place, monkeypatch,
 @pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("kind", ["embedded v1", "served v1"])
 @pytest.mark.parametrize("raw_key", [b"b", b"c9", b"d"])
-def test_raw_keys_of_api_v1_are_not_destroyed(new_place, kind, raw_key):
+def test_raw_keys_of_api_v1_are_not_destroyed(new_place, kind, raw_key, monkeypatch):
     """The stores would remove `d` too, because it sorts before the encoded form of the end."""
     place, pairs = new_place(kind), {b"c%03d" % number: bytes(300) for number in range(300)}
     with place.connect() as db, place.connect_raw() as kv:
+        monkeypatch.setattr(range_deletes, "_MOST_PAIRS", 100)
+        db.split([b"bb", b"c150"])
         put(db, pairs)
         kv.batch_put({b"a": b"1", raw_key: b"1", b"e": b"1"})
         with pytest.raises(pytikv.InvalidArgument, match=f"raw keys such as {raw_key!r}"):

@@ -156,10 +156,10 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
         data too, and open watches do not notice. Running backups, copies and exports of these keys fail, and a backup
         or copy with `--follow` ends permanently. A replica that returns later may bring data back.
 
-        The call first resolves the locks of the keyspace, and raises KeyLocked if a transaction that uses the range
-        does not end within `timeout`. The removal may then take five minutes. Raises ServerError with the stores that
-        failed, and InvalidArgument like `delete_range`. With API v1, the range needs both bounds, and must have no raw
-        keys.
+        The call first resolves the locks of the keyspace, and raises KeyLocked or DeadlineExceeded if a transaction
+        that uses the range does not end within `timeout`. The removal may then take five minutes. Raises ServerError
+        with the stores that failed, and InvalidArgument like `delete_range`. With API v1, the range needs both bounds,
+        and must have no raw keys.
         """
         from pytikv.client.txn.admin.range_deletes import unsafe_destroy_range
 

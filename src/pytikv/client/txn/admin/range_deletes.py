@@ -18,9 +18,7 @@ from typing import Any, Final
 
 from pytikv.calls.current import effective
 from pytikv.client.connections.rpcs import UNSAFE_DESTROY_RANGE
-from pytikv.client.pages import Paging, Pair, ScanSpec, Span, outside
-from pytikv.client.raw.client import raw_scan
-from pytikv.client.raw.range_guard import is_version
+from pytikv.client.pages import Pair, Span, outside
 from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.call import Call
 from pytikv.client.txn.admin.deletion_notes import leave_note, remove_old_notes
@@ -29,7 +27,10 @@ from pytikv.client.txn.admin.locks import release_range
 from pytikv.client.txn.admin.range_task import OnProgress, RangeTask
 from pytikv.client.txn.backend.background import Background
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.for_tables.access import run_alone, snapshot_at
+from pytikv.client.txn.options import ReadOptions, txn_options
+from pytikv.client.txn.retries.attempts import Attempts
+from pytikv.client.txn.retries.loop import run_retried
+from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.client.unfinished import DELETION_NOTE_PREFIX, RESERVED_PREFIX
 from pytikv.codec import memcomparable
@@ -55,8 +56,9 @@ _TIDB_RANGES: Final = ((b"mA", b"m["), (b"mmetadata\xff", b"mmetadatb"), (b"t\x8
 
 async def refuse_tidb_keys(backend: TxnBackend, start: bytes, end: bytes) -> None:
     """Raise InvalidArgument if TiDB uses a cluster with API v1, and `[start, end)` overlaps the ranges of its keys."""
-    overlaps = any(start < high and (not end or low < end) for low, high in _TIDB_RANGES)
-    if overlaps and not backend.codec.prefix and await snapshot_at(backend, None).get(_TIDB_BOOTSTRAP_KEY) is not None:
+    if backend.codec.prefix or not any(start < high and (not end or low < end) for low, high in _TIDB_RANGES):
+        return
+    if await AsyncSnapshot(backend, None, ReadOptions()).get(_TIDB_BOOTSTRAP_KEY) is not None:
         raise InvalidArgument(
             r"TiDB uses this cluster, and the range overlaps its keys, which begin with b'm' or b't\x80'. Nothing was "
             "deleted: give a range or a prefix that has only your own keys"
@@ -67,21 +69,29 @@ async def refuse_tidb_keys(backend: TxnBackend, start: bytes, end: bytes) -> Non
 
 
 async def delete_range(
-    backend: TxnBackend, start: bytes, end: bytes, *, on_progress: OnProgress | None = None, **options: Any
+    backend: TxnBackend,
+    start: bytes,
+    end: bytes,
+    *,
+    on_progress: OnProgress | None = None,
+    attempts: int | None = None,
+    **given: Any,
 ) -> None:
-    """Delete a range of user keys in steps. `options` are those of `run`, for each step."""
+    """Delete a range of user keys in steps. `attempts` and the `given` options are those of `run`."""
     if end and start >= end:
         return
     await refuse_tidb_keys(backend, start, end)
+    # A step writes every key that it reads, so snapshot isolation is enough.
+    options = txn_options({"isolation": "SI", "disk_full": "almost_full", **given})
     codec = backend.codec
     spared = codec.encode_range(*(_RESERVED if start < RESERVED_PREFIX else _NOTES))
 
     async def step(piece: Piece, _: Call) -> tuple[int, bytes | None]:
         for low, high in outside((piece.start_key, piece.end_key), spared):
             # Without the keyspace's prefix, nothing is left of the end of a whole keyspace.
-            work = partial(delete_first, start=codec.decode_key(low), end=high[len(codec.prefix) :])
-            # A step writes every key that it reads, so snapshot isolation is enough.
-            if keys := await run_alone(backend, work, disk_full="almost_full", **options):
+            bounds = codec.decode_key(low), high[len(codec.prefix) :]
+            tries = Attempts(backend, attempts, is_own=True)
+            if keys := await run_retried(AsyncTransaction, backend, delete_first, bounds, tries, lambda: options):
                 return len(keys), codec.encode_key(keys[-1]) + b"\0"
         return 0, None
 
@@ -151,15 +161,14 @@ async def _refuse_raw_keys(backend: TxnBackend, span: Span) -> None:
     # The stores remove all keys between the encoded bounds, but the caller may mean those between the given ones.
     encoded = memcomparable.encode(span[0]), memcomparable.encode(span[1])
     for start, end in (encoded, *outside(span, encoded)):
-        spec = ScanSpec(start, end, limit=None, reverse=False, keys_only=True, paging=Paging())
-        scan = raw_scan(backend.rt, backend.raw_view(), spec)
-        while page := await scan.next_page():
-            for key, _ in page:
-                if not is_version(key):
+        while start < end and (keys := await backend.first_raw_keys(start, end, _MOST_PAIRS)):
+            for key in keys:
+                if not memcomparable.is_version(key):
                     raise InvalidArgument(
                         f"the range has raw keys such as {format_key(key)}, which a store with API v1 would destroy "
                         "too. Nothing was deleted: use delete_range, which deletes only transactional keys"
                     )
+            start = keys[-1] + b"\0"
 
 
 async def _announce(backend: TxnBackend, start: bytes, end: bytes) -> None:

@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from pytikv.client.connections.rpcs import Rpc
-    from pytikv.client.raw.backend import RawBackend
     from pytikv.client.regions.features import Feature
     from pytikv.client.requests.by_region import Piece
     from pytikv.client.requests.call import Call
@@ -256,8 +255,11 @@ class TxnBackend(Backend, Protocol):
         """Return the regions and change streams for a new watch. `any_version`: see the option of `watch`."""
         ...
 
-    def raw_view(self) -> RawBackend:
-        """Return a view of all raw keys in the column family `default`. Only for API v1; do not close the view."""
+    async def first_raw_keys(self, start_key: bytes, end_key: bytes, limit: int) -> Sequence[bytes]:
+        """With API v1, return up to `limit` keys of the column family `default` as stored, from a non-empty range.
+
+        The result is empty only if the range has no key.
+        """
         ...
 
     async def check_consistency(self) -> Consistency:

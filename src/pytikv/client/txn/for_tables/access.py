@@ -146,11 +146,7 @@ async def run_own[T](
 
 
 async def run_alone[T](
-    backend: TxnBackend,
-    work: Callable[[AsyncTransaction], Awaitable[T]],
-    *,
-    attempts: int | None = None,
-    **given: object,
+    backend: TxnBackend, work: Callable[[AsyncTransaction], Awaitable[T]], *, causal: bool = False
 ) -> T:
     """Like `run_own`, for code that has no client. The transaction is independent of the caller's, and uses SI."""
     factories = PLAIN
@@ -158,8 +154,8 @@ async def run_alone[T](
         from pytikv.client.txn.observed import OBSERVED
 
         factories = OBSERVED
-    tries = factories.attempts(backend, attempts, is_own=True)
-    options = txn_options({"isolation": "SI", **given})
+    tries = factories.attempts(backend, None, is_own=True)
+    options = txn_options({"isolation": "SI", "causal": causal})
     return await run_retried(factories.retried, backend, work, (), tries, lambda: options)
 
 

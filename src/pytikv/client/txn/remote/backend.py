@@ -28,8 +28,10 @@ from pytikv.client.pieces import first_piece
 from pytikv.client.regions.features import Feature
 from pytikv.client.regions.replica_selector import is_tiflash
 from pytikv.client.regions.request_forms import fit_to_stores, possible_forms
+from pytikv.client.regions.store_errors import check_pairs
 from pytikv.client.regions.stores import CachedStore
-from pytikv.client.requests.call import Call
+from pytikv.client.requests.by_region import RegionMap
+from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.requests.cluster import Cluster, cluster_config, connect_cluster
 from pytikv.client.requests.contexts import NO_EXTRA, PRIORITIES, Extra
 from pytikv.client.requests.remote_view import RemoteView
@@ -65,7 +67,6 @@ from pytikv.wire.batch_commands import Tell
 from pytikv.wire.errors import RpcError, Status
 
 if TYPE_CHECKING:
-    from pytikv.client.raw.backend import RawBackend
     from pytikv.client.watch.stores import Stores
 
 _CACHED_CONTEXTS: Final = 256
@@ -288,10 +289,20 @@ class RemoteTxn(RemoteView):
             self.shared[STOP_SAFE_TIMESTAMP] = cached.stop
         return await cached.get(deadline)
 
-    def raw_view(self) -> RawBackend:
-        from pytikv.client.raw.remote import RemoteRaw
-
-        return RemoteRaw(self._cluster, self.config.replace(cf="default"), raw_v1())
+    async def first_raw_keys(self, start_key: bytes, end_key: bytes, limit: int) -> Sequence[bytes]:
+        regions, call = RegionMap(self.rt, raw_v1(), self._cluster.regions, self._cluster.locator), self.call()
+        while True:
+            piece = await first_piece(regions, start_key, end_key, call)
+            request = kvrpcpb.RawScanRequest(start_key=start_key, end_key=piece.end_key, limit=limit, key_only=True)
+            try:
+                pairs = (await self.send(rpcs.RAW_SCAN, piece.region, request, call)).kvs
+            except RegionStale:
+                continue
+            check_pairs(pairs)
+            if pairs or piece.end_key == end_key:
+                return [pair.key for pair in pairs]
+            # Each region has its own time limit.
+            start_key, call = piece.end_key, self.call()
 
     def watched_stores(self, *, any_version: bool) -> Stores:
         from pytikv.client.watch.remote import ClusterStores
