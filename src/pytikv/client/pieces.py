@@ -13,6 +13,9 @@ async def first_piece(
     """Return the part of a range that lies in its first region; with `reverse`, in its last."""
     if reverse:
         region = await regions.find_below(end_key, call)
+        # No reverse scan can reach the key right before a raw border, so that key gets a piece of its own.
+        if end_key.endswith(b"\x00") and regions.is_beyond(region, end_key):
+            return Piece(region, end_key[:-1], end_key)
         return Piece(region, max(start_key, regions.border(region.start_key)), end_key)
     region = await regions.find(start_key, call)
     border = regions.border(region.end_key)

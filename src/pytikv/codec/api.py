@@ -86,6 +86,18 @@ def prefix_end(prefix: bytes) -> bytes:
     return stem[:-1] + bytes((stem[-1] + 1,)) if stem else b""
 
 
+def key_before(key: bytes) -> bytes:
+    """Return the greatest key below a non-empty `key`, or a bound that is above it and below `key`.
+
+    Unless `key` ends with a zero byte, the result is such a bound, and is longer than any key that TiKV accepts.
+
+    >>> key_before(b"b\\x00"), key_before(b"b") == b"a" + ABOVE_ALL
+    (b'b', True)
+    """
+    stem, last = key[:-1], key[-1]
+    return stem + bytes((last - 1,)) + ABOVE_ALL if last else stem
+
+
 def raw_v1() -> KeyCodec:
     """Return the codec for raw keys of API v1 and v1ttl: plain everywhere."""
     return KeyCodec(_V1, NULL_KEYSPACE_ID, b"", b"", False)

@@ -95,6 +95,22 @@ def decode_all(encodings: list[bytes]) -> list[bytes] | None:
     return None if b"".join(parts[1::2]).strip(b"\x00") else list(parts[::2])
 
 
+def round_up(border: bytes) -> bytes:
+    """Return the smallest byte string whose encoding is not below `border`, which may be any bytes.
+
+    >>> round_up(encode(b"abc")), round_up(b"cache/00042")
+    (b'abc', b'cache/00')
+    """
+    key, rest = b"", border
+    while rest[_GROUP : _GROUP + 1] == b"\xff":
+        key, rest = key + rest[:_GROUP], rest[_GROUP + 1 :]
+    key += rest[:_GROUP].rstrip(b"\x00")
+    # Trailing zeros only raise the marker of the last group, so at most eight are needed.
+    while encode(key) < border:
+        key += b"\x00"
+    return key
+
+
 def encode_border(key: bytes) -> bytes:
     """Encode a region border; the empty border (infinity) stays empty."""
     return encode(key) if key else b""

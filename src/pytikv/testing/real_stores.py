@@ -204,7 +204,7 @@ def _borders(cluster: LocalCluster) -> set[str]:
 
 
 def _has_raw_borders(cluster: LocalCluster) -> bool:
-    """Return whether a region was split at a raw key. With API v1, transactions cannot use such a region."""
+    """Return whether a region was split at a raw key. The next test would notice that in its regions."""
     try:
         for border in _borders(cluster):
             memcomparable.decode_border(bytes.fromhex(border))

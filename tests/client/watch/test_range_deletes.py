@@ -55,8 +55,8 @@ def test_a_position_during_the_removal_cannot_be_resumed(db, monkeypatch):
         moments.append(await backend.timestamp(call.backoffer.deadline))
         await original(backend, request, call)
 
-    moments, original = [], range_deletes._destroy
-    monkeypatch.setattr(range_deletes, "_destroy", destroy)
+    moments, original = [], range_deletes.destroy_in_stores
+    monkeypatch.setattr(range_deletes, "destroy_in_stores", destroy)
     db.unsafe_destroy_range(b"u", b"v")
     with pytest.raises(pytikv.SnapshotTooOld, match=DELETED):
         db.watch(b"u_", start_ts=moments[0])

@@ -2,6 +2,11 @@
 
 Everything that concerns several regions uses `run_by_region`: batches, ranges, and all steps of transactions. Keys are
 in wire form here, and region borders are converted to that form (`codec.api`).
+
+With API v1, a region that holds raw data can be split at a raw key. Such a *raw border* is not the encoding of any
+transactional key, so it is rounded up to the first key of the next region. That is exact for routing, but the rounded
+end lies beyond the region, and a scan must not name it (`RemoteTxn.scan`). A region between two raw borders may have no
+transactional key at all, and is then never found.
 """
 
 from __future__ import annotations
@@ -17,7 +22,7 @@ from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.resilience.admission import gather_parts
 from pytikv.codec import memcomparable
-from pytikv.codec.api import KeyCodec
+from pytikv.codec.api import KeyCodec, key_before
 from pytikv.errors import ConfigError, InvalidArgument, TikvError
 from pytikv.rt.interface import Runtime
 from pytikv.rt.tracebacks import to_keep
@@ -32,10 +37,6 @@ _MAX_DEPTH: Final = 16
 """A part that was divided so often sends its own parts in sequence, because parallel parts nest on the stack."""
 _OTHER_VERSION: Final = (
     "the keys at the borders of the cluster's regions are encoded for another API version: check api_version"
-)
-_RAW_BORDERS: Final = (
-    "the cluster's regions are split between raw keys, and API v1 does not allow raw data and transactions together: "
-    "use separate clusters, or a cluster with API v2"
 )
 _UNDIVIDED: Final = object()
 """Stands for the region of a part that must be divided before it is sent."""
@@ -77,14 +78,13 @@ class RegionMap:
         return self._regions.locate(self._region_key(wire_key), self._now())
 
     def holding(self, start_key: bytes, end_key: bytes) -> CachedRegion | None:
-        """Return the region that holds all of a non-empty range, if the cache has one."""
+        """Return the region that holds all of a non-empty range, if the cache has one and its end is no raw border."""
         region = self._regions.locate(self._region_key(start_key), self._now())
         if region is None or not region.end_key:
             return region
         try:
             return region if end_key and end_key <= self._wire_border(region.end_key) else None
         except ValueError:
-            # `border` explains this when the range is divided.
             return None
 
     async def find_below(self, wire_key: bytes, call: Call) -> CachedRegion:
@@ -93,14 +93,25 @@ class RegionMap:
             return call.handed_over.region
         key = self._codec.region_border(wire_key)
         region = self._regions.locate_end(key, self._now())
-        return region if region is not None else await self._locator.locate_end(key, call.backoffer.deadline)
+        if region is None:
+            region = await self._locator.locate_end(key, call.backoffer.deadline)
+        # The region may begin at a raw border, with no key between that border and `wire_key`.
+        if wire_key and self.border(region.start_key) == wire_key:
+            return await self.find(key_before(wire_key), call)
+        return region
+
+    def is_beyond(self, region: CachedRegion, end_key: bytes) -> bool:
+        """Return whether the end of a piece lies beyond its region, because it is a rounded raw border."""
+        return not self._codec.prefix and b"" < region.end_key < self._codec.region_border(end_key)
 
     def border(self, border: bytes) -> bytes:
-        """Convert a region's border to wire form."""
+        """Convert a region's border to wire form. A raw border is rounded up."""
         try:
             return self._wire_border(border)
         except ValueError:
-            raise ConfigError(_OTHER_VERSION if self._codec.prefix else _RAW_BORDERS) from None
+            if self._codec.prefix:
+                raise ConfigError(_OTHER_VERSION) from None
+            return memcomparable.round_up(border)
 
     async def group(self, items: Sequence[Any], key_of: KeyOf, call: Call) -> list[tuple[CachedRegion, Sequence[Any]]]:
         """Group items by region. There is at least one item, and keys are distinct. May sort the items."""

@@ -117,8 +117,10 @@ async def _sample_txn(sample: _Sample, txn: TxnBackend) -> None:
     for piece in pieces[:: max(1, len(pieces) // _SAMPLE_REGIONS)]:
         if not sample.wants_more("txn"):
             break
+        # With API v1, a piece is a whole region, whose end may be a raw border that a scan must not name.
+        end_key = piece.end_key if txn.codec.prefix else b""
         request = kvrpcpb.ScanRequest(
-            start_key=piece.start_key, end_key=piece.end_key, version=version, limit=_SAMPLE_PAGE * 4
+            start_key=piece.start_key, end_key=end_key, version=version, limit=_SAMPLE_PAGE * 4
         )
         try:
             answer = await txn.send(KV_SCAN, piece.region, request, txn.call(sample.deadline))

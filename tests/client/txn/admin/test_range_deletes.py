@@ -243,7 +243,7 @@ def test_a_call_that_is_cut_short_leaves_its_second_note(new_place, monkeypatch,
                 await asyncio.create_task(db.unsafe_destroy_range(b"a", b"b"))
 
     moments, place = [], new_place("served v2")
-    monkeypatch.setattr(range_deletes, "_destroy", destroy_slowly)
+    monkeypatch.setattr(range_deletes, "destroy_in_stores", destroy_slowly)
     if how == "cancelled":
         asyncio.run(main())
     else:

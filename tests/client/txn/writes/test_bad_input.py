@@ -325,16 +325,6 @@ def test_stores_of_another_version(serving: Any, monkeypatch: pytest.MonkeyPatch
                     work()
 
 
-def test_regions_that_were_cut_for_raw_data(serving: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pytikv.client.txn.gc.visibility.Visibility.notice_s", 0.0)
-    with serving("1") as server:
-        server.split(b"item_5")
-        with pytikv.TransactionClient.connect(server.url) as db:
-            for work in (lambda: list(db.snapshot().scan()), lambda: db.snapshot().batch_get([b"a", b"z"]), db.gc):
-                with pytest.raises(pytikv.ConfigError, match=r"raw data.*separate clusters.*API v2"):
-                    work()
-
-
 def test_a_keyspace_that_does_not_exist(serving: Any) -> None:
     with serving("2") as server, pytest.raises(pytikv.ConfigError, match=r"'nobodys'.*pytikv keyspace create"):
         pytikv.TransactionClient.connect(server.url, api_version=2, keyspace="nobodys")

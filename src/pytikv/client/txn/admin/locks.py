@@ -109,7 +109,9 @@ async def scan_page(
     if locks[-1].shared_lock_infos:
         # The limit may have cut off some holders of the last key, so that key is read again without a limit.
         locks[-1:] = await scan(last_key, last_key + b"\x00", 0)
-    return locks, last_key + b"\x00"
+    next_key = last_key + b"\x00"
+    # The end of the piece may be a rounded raw border, where no scan of this region can start.
+    return locks, None if next_key == piece.end_key else next_key
 
 
 def _count(locks: Iterable[kvrpcpb.LockInfo]) -> int:

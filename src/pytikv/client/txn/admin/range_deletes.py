@@ -152,7 +152,9 @@ async def unsafe_destroy_range(backend: TxnBackend, start: bytes, end: bytes) ->
     call = backend.call(effective(backend.rt.now(), max(DESTROY_TIMEOUT_S, backend.config.timeout)))
     async with _announced(backend, start, end):
         for start_key, end_key in outside((low, high), spared):
-            await _destroy(backend, kvrpcpb.UnsafeDestroyRangeRequest(start_key=start_key, end_key=end_key), call)
+            await destroy_in_stores(
+                backend, kvrpcpb.UnsafeDestroyRangeRequest(start_key=start_key, end_key=end_key), call
+            )
     note_deleted(start, end)
 
 
@@ -201,7 +203,8 @@ async def _announced(backend: TxnBackend, start: bytes, end: bytes) -> AsyncIter
                 await Background.of(backend).submit(announce, "note of a destroyed range")
 
 
-async def _destroy(backend: TxnBackend, request: kvrpcpb.UnsafeDestroyRangeRequest, call: Call) -> None:
+async def destroy_in_stores(backend: TxnBackend, request: kvrpcpb.UnsafeDestroyRangeRequest, call: Call) -> None:
+    """Send the request to all stores. Raises ServerError with those that failed."""
     answers = await backend.send_to_all_stores(UNSAFE_DESTROY_RANGE, request, call)
     failed = [f"{address}: {reason}" for address, answer in answers if (reason := _failure(answer))]
     if failed:

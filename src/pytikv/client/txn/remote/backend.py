@@ -13,6 +13,7 @@ until a response arrives or the call's time is over, and may take longer than `r
 from __future__ import annotations
 
 import contextlib
+import copy
 import functools
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
@@ -42,7 +43,7 @@ from pytikv.client.txn.gc.pd_gc import PdGc
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.txn.writes.cleanup import Post
 from pytikv.client.txn.writes.plan import PREWRITE_BYTES
-from pytikv.codec.api import KeyCodec, raw_v1
+from pytikv.codec.api import KeyCodec, key_before, raw_v1
 from pytikv.codec.columns import decode_batch, decode_columns
 from pytikv.codec.hot_raw import UNUSUAL
 from pytikv.codec.hot_txn import decode_get, encode_get
@@ -198,6 +199,9 @@ class RemoteTxn(RemoteView):
     async def scan(self, region: Any, request: kvrpcpb.ScanRequest, call: Call | None, context: RequestContext) -> Any:
         if context.isolation:
             await self._require_isolation(call)
+        # The region of the fast path never ends at a raw border.
+        if call is not None and self._map.is_beyond(region, request.start_key if request.reverse else request.end_key):
+            request = _before_raw_border(request)
         body = request.SerializeToString()
         extra = NO_EXTRA if context is DEFAULT_CONTEXT else self._extra(context)
         if call is None:
@@ -311,6 +315,23 @@ class RemoteTxn(RemoteView):
 
     async def check_consistency(self) -> Consistency:
         raise UnsupportedByServer("only an embedded store can be checked: open it as embedded:///PATH")
+
+
+def _before_raw_border(request: kvrpcpb.ScanRequest) -> kvrpcpb.ScanRequest:
+    """Return an equivalent request that does not name the upper bound, which is a rounded raw border (`by_region`).
+
+    Source: TiKV src/storage/txn/store.rs (verify_range) refuses a bound beyond the region.
+    """
+    fitted = copy.copy(request)
+    if not request.reverse:
+        # The store stops at the end of the region.
+        fitted.end_key = b""
+    elif request.start_key == request.end_key + b"\x00":
+        # The piece is a single key (`first_piece`), so the direction does not matter.
+        fitted.reverse, fitted.start_key, fitted.end_key = False, request.end_key, b""
+    else:
+        fitted.start_key = key_before(request.start_key)
+    return fitted
 
 
 def _read_get(data: bytes) -> Any:
