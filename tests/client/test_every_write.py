@@ -233,10 +233,7 @@ REPEATING = {"retry_lost_writes": True}
 WRITES: dict[str, list[Write]] = {
     "RawClient.put": [Write(lambda kv: kv.put(b"a", b"new"), options=options) for options in (REPEATING, {})],
     "RawClient.delete": [Write(lambda kv: kv.delete(b"a"))],
-    "RawClient.compare_and_swap": [
-        Write(lambda kv: kv.compare_and_swap(b"a", b"old", b"new")),
-        Write(lambda kv: kv.compare_and_swap(b"a", b"old", None)),
-    ],
+    "RawClient.compare_and_swap": [Write(lambda kv: kv.compare_and_swap(b"a", b"old", b"new"))],
     "RawClient.add": [Write(lambda kv: kv.add(b"b", b"new"))],
     "RawClient.increment": [Write(lambda kv: kv.increment(b"b"), lambda kv: kv.put(b"b", b"7", ttl=100))],
     "RawClient.expire": [Write(lambda kv: kv.expire(b"a", 1))],

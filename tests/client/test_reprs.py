@@ -31,7 +31,7 @@ class Login:
 
 @pytest.mark.parametrize("provider", [functools.partial(str, SECRET), Login(SECRET).token])
 def test_no_repr_shows_a_secret_of_a_function(new_place, provider):
-    with new_place().connect(token_provider=provider, interceptors=[Login(SECRET)]) as db, db.begin() as txn:
+    with new_place("served").connect(token_provider=provider, interceptors=[Login(SECRET)]) as db, db.begin() as txn:
         shown = repr([db, db.config, db.with_options(timeout=1), txn, db.snapshot()])
     assert SECRET not in shown
     assert "interceptors=(<Login>,)" in shown

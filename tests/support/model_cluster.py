@@ -26,12 +26,13 @@ from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.rt.clock import ambient_clock
-from pytikv.server.pd.store_service import VERSION
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
 from pytikv.types import Peer, Region, Store
 from pytikv.wire.errors import RpcError, Status
 
+VERSION = "9.0.0"
+"""The model has the features of TiKV's master branch."""
 SLOTS = {13: "RawGet", 14: "RawBatchGet", 15: "RawPut", 16: "RawBatchPut", 17: "RawDelete", 18: "RawBatchDelete",
          19: "RawScan", 20: "RawDeleteRange", 34: "RawCoprocessor"}  # fmt: skip
 _SLOW_REQUESTS = ("RawScan", "RawDeleteRange", "RawChecksum", "RawCoprocessor", "RawCompareAndSwap")

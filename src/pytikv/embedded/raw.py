@@ -19,7 +19,6 @@ from pytikv.client.raw.long_keys import checked_size, delete_by_name, plan_range
 from pytikv.codec.columns import Columns
 from pytikv.embedded.store import MAX_SCAN_BYTES, EmbeddedView, Opened, open_embedded
 from pytikv.errors import DeadlineExceeded, InvalidArgument, TikvError, UnsupportedByServer
-from pytikv.rt.forks import is_same_process
 from pytikv.rt.interface import Runtime
 from pytikv.rt.tracebacks import to_keep
 from pytikv.server.engine.interface import ScanTooLarge
@@ -70,8 +69,7 @@ class EmbeddedRaw(EmbeddedView):
         if stored_ambient() is not None:
             self._check_call()
         if self._is_async:
-            if not is_same_process[0]:
-                self._check_process()
+            self._check_process()
             self._turn -= 1
             if self._turn < 0:
                 await self._end_turn()
@@ -81,8 +79,7 @@ class EmbeddedRaw(EmbeddedView):
         if stored_ambient() is not None:
             self._check_call()
         if self._is_async:
-            if not is_same_process[0]:
-                self._check_process()
+            self._check_process()
             self._turn -= 1
             if self._turn < 0:
                 await self._end_turn()
@@ -118,6 +115,8 @@ class EmbeddedRaw(EmbeddedView):
         self, key: bytes, expected: bytes | None, value: bytes | None, ttl: Ttl
     ) -> CompareAndSwap:
         await self._begin()
+        if value is None:
+            raise UnsupportedByServer("like TiKV 8.5, an embedded store does not support deletion by compare_and_swap")
         seconds = ttl() if callable(ttl) else ttl
         done, ticket = self._raw.compare_and_swap(self._prefix + key, expected, value, seconds, cf=self._cf)
         if done.swapped:

@@ -313,10 +313,15 @@ class EmbeddedView:
             self._store.release()
 
     def _check_process(self) -> None:
-        """Raise ClientClosed after a fork that was not noticed yet. The blocking runtime does that by itself."""
+        """Raise ClientClosed after a fork that was not noticed yet, and InvalidArgument in another event loop.
+
+        The store could serve any loop, but a cluster's client cannot, and tests must show that.
+        """
         if not is_same_process[0]:
             notice_fork()
             raise ClientClosed(FORKED)
+        if self._is_async:
+            self.rt.check_loop()
 
     def _check_call(self) -> None:
         """Raise if the call has no time left, or the store belongs to the parent of a fork."""
@@ -363,6 +368,11 @@ class EmbeddedView:
 
 async def open_embedded(rt: Runtime, target: Target, config: ClientConfig, *, is_raw: bool) -> Opened:
     """Open the store at `target`, or join it if this process has it open already. Raises like `open_store`."""
+    if config.interceptors:
+        raise ConfigError(
+            "an embedded store gets no requests, so it cannot run interceptors: "
+            "leave the option out, or use a server such as pytikv.testing.ServerProcess"
+        )
     store = await rt.run_blocking(open_store, target, config, rt)
     try:
         version = 2 if store.api_version is ApiVersion.V2 else 1

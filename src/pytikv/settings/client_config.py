@@ -240,7 +240,8 @@ class ClientConfig(kinds.Checked):
 
     interceptors: tuple[Interceptor, ...] = field(default=(), metadata=kinds.kind(_INTERCEPTORS))
     """Functions that wrap every request to a store. The first function is the outermost; see `pytikv.RpcInfo`. A client
-    that you derive with `with_options` uses the same functions."""
+    that you derive with `with_options` uses the same functions. An embedded store gets no requests, and refuses
+    the option."""
 
     priority: Priority = field(default="normal", metadata=kinds.kind(kinds.choice("low", "normal", "high"), view="all"))
     """Priority of the requests in the queues of the stores."""

@@ -8,7 +8,6 @@ from hypothesis import strategies as st
 
 import pytikv
 from pytikv.client.raw.long_keys import plan_range_deletion
-from pytikv.client.regions.features import Feature
 
 LIMIT = 8192
 KINDS = pytest.mark.parametrize("kind", ["embedded v1", "embedded v2", "served v1", "served v2"])
@@ -42,7 +41,8 @@ def test_each_write_takes_the_longest_key_and_sends_no_longer_one(new_place, kin
         sent.append(rpc.name)
         return await proceed(rpc)
 
-    with new_place(kind).connect_raw(atomic=atomic, interceptors=note) as kv:
+    place = new_place(kind)
+    with place.connect_raw(atomic=atomic, interceptors=[note] if place.has_regions else []) as kv:
         for number, write in enumerate(WRITES):
             key = (b"%d" % number).ljust(longest(kind), b"k")
             write(kv, key)
@@ -83,7 +83,7 @@ def test_the_option_moves_the_limit(new_place, size):
 
 @KINDS
 @MODES
-def test_a_long_key_that_exists_is_read_and_deleted(new_place, tikv_has, kind, atomic):
+def test_a_long_key_that_exists_is_read_and_deleted(new_place, kind, atomic):
     key = b"k" * (longest(kind) + 1)
     with new_place(kind).connect_raw(atomic=atomic) as kv:
 
@@ -98,8 +98,6 @@ def test_a_long_key_that_exists_is_read_and_deleted(new_place, tikv_has, kind, a
             lambda: kv.delete_range(None, None),
             in_a_writer,
         ]
-        if tikv_has(Feature.CAS_DELETE):
-            deletes.append(lambda: kv.compare_and_swap(key, b"1", None))
         for delete in deletes:
             store_long(kv, [key])
             assert (kv.get(key), kv.exists(key), kv.batch_get([key])) == (b"1", True, {key: b"1"})

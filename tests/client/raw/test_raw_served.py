@@ -215,13 +215,6 @@ def test_a_store_without_ttl_gets_no_ttl_request(serving) -> None:
             kv.get_ttl(b"k")
 
 
-def test_a_swap_can_delete(serving) -> None:
-    with serving("1") as server, server.connect() as kv:
-        kv.put(b"k", b"v")
-        assert kv.compare_and_swap(b"k", b"v", None).swapped
-        assert kv.get(b"k") is None
-
-
 def test_nobody_there() -> None:
     with pytest.raises(ConnectionFailed, match=r"127\.0\.0\.1:1"):
         pytikv.RawClient.connect("tikv://127.0.0.1:1", timeout=0.5)

@@ -84,11 +84,12 @@ def test_swaps(kv) -> None:
 
 
 @only("kv", *backends("memory-1", "disk-1ttl", "served-2"))
-@pytest.mark.own_server("no release of TiKV has this yet")
-def test_a_swap_deletes(kv) -> None:
+@pytest.mark.own_server("TiKV 9.0 will delete the key")
+def test_a_swap_cannot_delete(kv) -> None:
     kv.add(b"k", b"2")
-    assert kv.compare_and_swap(b"k", b"2", None) == (True, b"2")
-    assert kv.add(b"k", b"3") is True
+    with pytest.raises(pytikv.UnsupportedByServer, match="deletion by compare_and_swap"):
+        kv.compare_and_swap(b"k", b"2", None)
+    assert kv.get(b"k") == b"2"
 
 
 @pytest.mark.long(after=2, on_tikv=True)
@@ -176,7 +177,6 @@ def test_raw_data_in_the_families_of_transactions(kv, cf: str, request) -> None:
         lambda: other.put(b"k", b"v"),
         lambda: other.delete(b"k"),
         lambda: other.compare_and_swap(b"k", None, b"v"),
-        lambda: other.compare_and_swap(b"k", b"v", None),
         lambda: other.add(b"k", b"v"),
         lambda: other.batch_put({b"k": b"v", b"l": b"v"}),
         lambda: other.batch_delete([b"k", b"l"]),

@@ -354,18 +354,14 @@ class RawMachine(RuleBasedStateMachine):
         for key in [key for key in self.model if lower <= key < upper]:
             del self.model[key]
 
-    @rule(key=KEYS, expected=VALUES | st.none(), value=VALUES | st.none(), ttl_s=TTLS, guess=st.booleans())
-    def compare_and_swap(
-        self, key: bytes, expected: bytes | None, value: bytes | None, ttl_s: int, guess: bool
-    ) -> None:
+    @rule(key=KEYS, expected=VALUES | st.none(), value=VALUES, ttl_s=TTLS, guess=st.booleans())
+    def compare_and_swap(self, key: bytes, expected: bytes | None, value: bytes, ttl_s: int, guess: bool) -> None:
         present = self._present().get(key)
         expected = present if guess else expected
         result, ticket = self.raw.compare_and_swap(key, expected, value, self._ttl(ttl_s))
         assert result == (present == expected, present)
         assert bool(ticket) == result.swapped
-        if result.swapped and value is None:
-            self.model.pop(key, None)
-        elif result.swapped and value is not None:
+        if result.swapped:
             self._set(key, value, self._ttl(ttl_s))
 
     @rule(seconds=st.sampled_from([1, 3, 50]))

@@ -100,7 +100,7 @@ def _check_first(store: metapb.Store, region: metapb.Region) -> None:
 # for older PDs read and write it there, and refuse to read data if they have not read it for about 100 s. Sources:
 # client-go tikv/safepoint.go, PD pkg/utils/keypath.
 
-VERSION = "9.0.0-beta.2"
+VERSION = "8.5.8"
 """The version of PD and TiKV that this server reports. Clients choose protocol features by this version."""
 _TXN_SAFE_POINT = b"/tidb/store/gcworker/saved_safe_point"
 

@@ -214,8 +214,8 @@ class RawCommands:
         self._check_read(region, request.key)
         self._check_change(request.cf, (request.key,), (request.value,))
         expected = None if request.previous_not_exist else request.previous_value
-        value = None if request.delete else request.value
-        result, ticket = self._raw.compare_and_swap(request.key, expected, value, request.ttl, cf=request.cf)
+        # TiKV 8.5 does not know the field `delete`, and swaps all the same.
+        result, ticket = self._raw.compare_and_swap(request.key, expected, request.value, request.ttl, cf=request.cf)
         response.succeed = result.swapped
         if result.previous is None:
             response.previous_not_exist = True

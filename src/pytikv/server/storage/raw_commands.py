@@ -214,16 +214,16 @@ class RawStorage:
         return self.engine.write(batch)
 
     def compare_and_swap(
-        self, key: bytes, expected: bytes | None, value: bytes | None, ttl_s: int = 0, *, cf: str = ""
+        self, key: bytes, expected: bytes | None, value: bytes, ttl_s: int = 0, *, cf: str = ""
     ) -> tuple[CompareAndSwap, int]:
-        """Set `key` to `value` (None: remove it) if its current value is `expected` (None: it does not exist).
+        """Set `key` to `value` if its current value is `expected` (None: it does not exist).
 
         Return the result and the ticket (0 if nothing was written). Without `ttl_s`, the new value never expires.
         Raises like `put`; the key's length is not checked.
         """
         family = self._cf(cf)
-        stored = None if value is None else self._encode(value, ttl_s)
-        size_bytes = len(key) + len(stored or b"")
+        stored = self._encode(value, ttl_s)
+        size_bytes = len(key) + len(stored)
         if size_bytes > _ROOM_BYTES:
             raise RaftEntryTooLarge(size_bytes, MAX_ENTRY_BYTES)
         previous: bytes | None = None
@@ -233,8 +233,6 @@ class RawStorage:
             previous = self.get(key, cf)
             if previous != expected:
                 return 0
-            if stored is None:
-                return self._delete_one(family, key)
             return self.engine.put(family, self._data_key(key), stored)
 
         ticket = self._alone((key,), swap)
