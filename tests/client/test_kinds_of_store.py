@@ -30,6 +30,12 @@ TTLS = ["None", "None", "None", "1000", "pytikv.NO_EXPIRY"]
 ODD_TTLS = ["0", "-1", "1000.5", "2**31", "2**32", "2**63", "2**64", "pytikv.KEEP"]
 COUNTS = ["1", "2", "100"]
 ODD_COUNTS = ["0", "-1", "10241", "2**31", "2**32", "2**64"]
+BARRIERS = ["'backup'", "'nightly report'"]
+ODD_BARRIERS = ["''", "'gc_worker'", "'a/b'", "'..'", "'é'", "'n' * 5000", "'native_br'"]
+VIEWS = [
+    *("priority='high'", "replica_read='follower'", "replica_read='learner'", "cf='default'", "cf='write'"),
+    *("resource_group='nobodys'", "max_key_size=16", "max_key_size=16384"),
+]
 TXN_OPTIONS = [
     *("", "", "isolation='SI'", "one_pc=False", "one_pc=False, async_commit=False", "causal=True", "cache=False"),
     *("assertions='strict'", "max_entry_bytes=16 << 20", "txn_source=2**64 - 1", "pipelined=True, isolation='SI'"),
@@ -94,6 +100,9 @@ class Draw:
             f"{{key: ttl is None for key, ttl in client.batch_get_ttl({self.keys()}).items()}}",
             f"client.batch_scan([({self.range()}), ({self.range()})], each_limit={self.one(COUNTS, ODD_COUNTS)})",
             f"client.checksum({self.range()}).total_kvs",
+            f"client.with_options({self.rng.choice(VIEWS)}).get({key})",
+            f"client.with_options(max_key_size=16384, atomic={self.rng.random() < 0.5}).put({key}, {value})",
+            f"client.coprocessor('plugin', '1.0.0', [({self.range()})], b'')",
             *[self.scan("client")] * 2,
             self.split(),
         ]
@@ -111,7 +120,7 @@ class Draw:
             f"txn.get({key})",
             f"txn.batch_get({self.keys()})",
             self.scan("txn"),
-            f"txn.{self.rng.choice(['assert_exists', 'assert_not_exists'])}({key})",
+            f"txn.put({key}, b'1'), txn.{self.rng.choice(['assert_exists', 'assert_not_exists'])}({key})",
             f"txn.get_for_update({key}, only_if_exists={self.rng.random() < 0.5})",
             f"txn.batch_get_for_update({self.keys()})",
             f"txn.lock_keys({self.keys()}, shared={self.rng.random() < 0.3})",
@@ -128,7 +137,9 @@ class Draw:
             body = [self.in_transaction(locks=locks) for _ in range(self.rng.randrange(1, 6))]
             end = self.one(["txn.commit()"], ["txn.rollback()"])
             return [f"(txn := client.begin({options})) and None", *body, end, "txn.rollback()"]
-        snapshot = self.rng.choice(["client.snapshot()", "client.snapshot(isolation='RC')", "past"])
+        options = self.rng.choice(["", "isolation='RC'", "isolation='RCCheckTS'", "replica_read='follower'"])
+        snapshot = self.rng.choice([f"client.snapshot({options})", "past"])
+        barrier, ts = self.one(BARRIERS, ODD_BARRIERS), self.one(["client.current_timestamp()"], ["0", "2**64 - 1"])
         calls = [
             f"{snapshot}.get({self.key()})",
             f"{snapshot}.batch_get({self.keys()})",
@@ -137,12 +148,16 @@ class Draw:
             f"client.snapshot({self.rng.choice(['0', '-1', '2**63', '2**64 - 1', '2**64'])}).get(b'never')",
             "(past := client.snapshot(client.current_timestamp())) and None",
             f"client.delete_range({self.range()})",
+            f"client.set_gc_barrier({barrier}, {ts}, {self.one(['1000'], ODD_TTLS)})",
+            f"client.delete_gc_barrier({barrier})",
+            f"client.mvcc({self.key()}).key",
+            f"client.list_locks({self.range()}, limit={self.one(COUNTS, ODD_COUNTS)}, max_ts=1)",
             self.split(),
         ]
         return [self.rng.choice(calls)]
 
 
-def answer(call: str, names: dict[str, Any]) -> object:
+def answer(call: str, names: dict[str, Any]) -> Any:
     """Return the result of a call, or what a program can tell from its error."""
     try:
         return eval(call, names)
@@ -155,6 +170,14 @@ def answer(call: str, names: dict[str, Any]) -> object:
 def facts_of(error: pytikv.TikvError) -> tuple[object, ...]:
     public = next(kind for kind in type(error).__mro__ if kind.__module__ == "pytikv.errors")
     return public.__name__, error.outcome, error.retryable
+
+
+def may_fail_in_several_ways(calls: list[str]) -> bool:
+    """Return whether the last call is a commit with several reasons to fail, of which a store reports any one."""
+    if calls[-1] != "txn.commit()":
+        return False
+    body = "".join(calls).rpartition("client.begin")[2]
+    return sum(map(body.count, ["other.put", ".insert", ".assert_", "b'k' *", "bytes(8"])) > 1
 
 
 @contextlib.contextmanager
@@ -185,6 +208,8 @@ def test_every_store_gives_the_same_answers(new_place, kind, mode, seed):
                 programs[name]["past"] = client.snapshot(client.current_timestamp())
         for done, call in enumerate(calls, 1):
             answers = {name: answer(call, names) for name, names in programs.items()}
+            if may_fail_in_several_ways(calls[:done]):
+                answers = {name: one and one[1] for name, one in answers.items()}
             if any(one != answers["embedded"] for one in answers.values()):
                 shown = [f"# {name}: {one!r:.300}" for name, one in answers.items()]
                 pytest.fail("\n".join([*calls[:done], *shown]), pytrace=False)

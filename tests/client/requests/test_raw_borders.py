@@ -51,6 +51,7 @@ def split_at_raw_keys(place, borders: set[bytes]) -> None:
             return {part.start_key for part in fresh.region_ranges()} >= borders
 
     with place.connect_raw() as kv:
+        kv.batch_put({b"cache/%05d" % number: b"raw" for number in range(4)})
         kv.split(borders)
     until(is_known, 120)
 
