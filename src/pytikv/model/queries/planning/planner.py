@@ -271,6 +271,9 @@ class Planner[R]:
         optional = {field for field in (*self._records.fields, *indexed) if types.of(field).allows_none}
         # A row without elements has no entry either, but it also meets no condition on elements.
         optional -= types.by_element
+        # An element that is None has no entry, and a condition can ask for it.
+        searched = [field for field in types.by_element if searches.get(field, FILTER).kind != "filter"]
+        optional.update(field for field in searched if types.of_element(field).allows_none)
         return frozenset(field for field in optional if field not in searches or searches[field].finds_none())
 
     def _plan(self, request: Request) -> QueryPlan:
