@@ -3,9 +3,11 @@
 import re
 
 from google.protobuf import (
+    any_pb2,
     descriptor_pb2,
     descriptor_pool,
     duration_pb2,
+    field_mask_pb2,
     message_factory,
     struct_pb2,
     timestamp_pb2,
@@ -15,15 +17,19 @@ from google.protobuf import (
 Proto = descriptor_pb2.FieldDescriptorProto
 
 _FIELD = re.compile(r"(?:(optional|repeated|required|oneof \w+) )?(map<\w+, ?[\w.]+>|[\w.]+) (\w+) ?= ?(\d+)")
-_WELL_KNOWN = (timestamp_pb2, duration_pb2, struct_pb2, wrappers_pb2)
+_WELL_KNOWN = (timestamp_pb2, duration_pb2, struct_pb2, wrappers_pb2, any_pb2, field_mask_pb2)
 
 
-def message(fields, /, syntax="proto3", **others):
+def message(fields, /, syntax="proto3", is_closed=False, **others):
     """Return the class `Row` for fields such as "int64 id = 1; oneof contact string mail = 2; Address home = 3".
 
-    Each keyword argument is a further message in the same notation, or an enum as a dict.
+    Each keyword argument is a further message in the same notation, or an enum as a dict. The `syntax` "delimited" is
+    edition 2023 with that encoding of messages, and with closed enums if `is_closed`.
     """
     file = descriptor_pb2.FileDescriptorProto(name="row.proto", package="tests", syntax=syntax)
+    if syntax == "delimited":
+        features = {"message_encoding": "DELIMITED", "enum_type": "CLOSED" if is_closed else "OPEN"}
+        file.MergeFrom(type(file)(syntax="editions", edition="EDITION_2023", options={"features": features}))
     pool = descriptor_pool.DescriptorPool()
     for module in _WELL_KNOWN:
         pool.AddSerializedFile(module.DESCRIPTOR.serialized_pb)

@@ -2,7 +2,8 @@
 
 A field is *unknown* to a class if the class lacks its number. The schema may have it, or an application in another
 language may have written it. A write replaces only the known fields. The unknown ones come from the stored message,
-even if the record has an older copy of them. The same holds within nested messages and the values of maps.
+even if the record has an older copy of them. The same holds within nested messages, however they are framed, and the
+values of maps.
 
 An element of a repeated field has no identity. If it was read from the table, it still carries its unknown fields. Any
 other element gets those of the stored element that has the same `id`, or the same known fields.
@@ -12,9 +13,11 @@ from __future__ import annotations
 
 import collections
 from collections.abc import Callable, Sequence
+from functools import cached_property
 from typing import Any, NamedTuple
 
 from pytikv.model.records import wire
+from pytikv.model.records.kinds.protobuf.descriptors import entry_of, is_repeated
 from pytikv.model.records.wire import WireField, WireFields
 from pytikv.model.schema.definition.fields import Record, number_in, records_in
 from pytikv.model.schema.definition.fit import RecordFit
@@ -35,29 +38,41 @@ class _Nested(NamedTuple):
     kind: str
     """Whether the field is a record, a list or a dict."""
     merger: Merger
+    is_group: bool
+    """Whether tags enclose each message, as in a group of proto2 or with the delimited encoding of editions."""
 
 
 class Merger:
     """Copies the unknown fields of a stored message into its replacement. Methods raise ValueError for damaged bytes.
 
-    `built` has the mergers of the enclosing messages, because a message may contain itself.
+    `fit` is None for a message that the schema has only as bytes, such as a group. `built` has the mergers that exist
+    so far, because a message may contain itself.
     """
 
-    def __init__(self, fit: RecordFit, descriptor: Any, built: dict[RecordFit, Merger]) -> None:
-        built[fit] = self
+    def __init__(self, fit: RecordFit | None, descriptor: Any, built: dict[object, Merger]) -> None:
+        built[fit or descriptor] = self
+        self._fit = fit
+        self._descriptor = descriptor
+        self._built = built
         self._known = {field.number for field in descriptor.fields}
         self._extensions = [range(start, end) for start, end in descriptor.extension_ranges]
-        self._dropped = {number_in(one.stored_name) for one in fit.stored.dropped}
-        self._oneofs = {field.number: field.oneof for field in fit.stored.fields.values() if field.oneof}
-        self._id = next((one.stored.number for one in fit.fields if one.stored.name == "id"), 0)
-        self._nested: dict[int, _Nested] = {}
-        for own, stored, records in fit.fields:
-            kind = kind_of(value_arm(stored.type))
-            for record in records:
-                inner = descriptor.fields_by_number[own.number].message_type
-                if kind == "dict":
-                    inner = inner.fields_by_number[2].message_type
-                self._nested[own.number] = _Nested(own.name, kind, built.get(record) or Merger(record, inner, built))
+        stored = Record("", {}) if fit is None else fit.stored
+        self._dropped = {number_in(one.stored_name) for one in stored.dropped}
+        self._oneofs = {field.number: field.oneof for field in stored.fields.values() if field.oneof}
+        identifier = descriptor.fields_by_name.get("id") if fit is None else stored.fields.get("id")
+        self._id = identifier.number if identifier and identifier.number in self._known else 0
+
+    @cached_property
+    def _nested(self) -> dict[int, _Nested]:
+        fits = {own.number: one for own, _, records in (self._fit.fields if self._fit else ()) for one in records}
+        found = {}
+        for field in self._descriptor.fields:
+            entry, fit = entry_of(field), fits.get(field.number)
+            if (inner := (entry[1] if entry else field).message_type) is not None:
+                kind = "dict" if entry else "list" if is_repeated(field) else "record"
+                merger = self._built.get(fit or inner) or Merger(fit, inner, self._built)
+                found[field.number] = _Nested(field.name, kind, merger, field.type == field.TYPE_GROUP)
+        return found
 
     def merged(self, old: bytes | None, new: bytes) -> WireFields:
         """Return the fields of the message `new`, plus the fields of the stored message `old` that the class lacks.
@@ -83,13 +98,18 @@ class Merger:
 
     def body(self, old: bytes | None, new: bytes) -> bytes:
         """Return the serialized message `new`, extended with the fields of `old` that the class lacks."""
-        return wire.join(self.merged(old, new))
+        fields = self.merged(old, new)
+        if self._fit is not None:
+            return wire.join(fields)
+        # No schema says which unknown fields share a oneof with a known one. Parsers take the last member.
+        unknown = {number: fields.pop(number) for number in fields.keys() - self._known}
+        return wire.join(unknown) + wire.join(fields)
 
     def _merged_field(self, number: int, old: Sequence[WireField], new: Sequence[WireField]) -> list[WireField]:
-        name, kind, merger = self._nested[number]
+        name, kind, merger, is_group = self._nested[number]
         # Parsers take a value of another wire type for an unknown field.
-        before, after = ([one.payload for one in each if one.payload is not None] for each in (old, new))
-        others = [one for one in new if one.payload is None]
+        before, after = ([one.payload or b"" for one in each if one.holds_message(is_group)] for each in (old, new))
+        others = [one for one in new if not one.holds_message(is_group)]
         try:
             if kind == "dict":
                 payloads = merger.entries(before, after)
@@ -99,7 +119,7 @@ class Merger:
                 payloads = [merger.body(b"".join(before) if before else None, one) for one in after]
         except LostElementError:
             raise LostElementError(name) from None
-        return [*(wire.delimited(number, one) for one in payloads), *others]
+        return [*(wire.nested(number, one, is_group=is_group) for one in payloads), *others]
 
     def entries(self, old: Sequence[bytes], new: Sequence[bytes]) -> list[bytes]:
         """Return the `new` entries of a map of messages, each merged with the `old` entry that has the same key."""
@@ -107,7 +127,7 @@ class Merger:
         found = []
         for entry in map(wire.split, new):
             value = self.body(stored.get(_key_of(entry)), wire.merged_payload(entry.get(2, ())))
-            found.append(wire.join(entry | {2: [wire.delimited(2, value)]}))
+            found.append(wire.join(entry | {2: [wire.nested(2, value)]}))
         return found
 
     def elements(self, old: Sequence[bytes], new: Sequence[bytes]) -> list[bytes]:
@@ -133,7 +153,7 @@ class Merger:
         """Return the serialized message `element` without the fields that the class lacks, at any depth."""
         fields = {number: one for number, one in wire.split(element).items() if self._is_own(number)}
         for number in fields.keys() & self._nested.keys():
-            _, kind, merger = self._nested[number]
+            _, kind, merger, _ = self._nested[number]
             fields[number] = _changed(number, kind, fields[number], merger.known_part)
         return wire.join(fields)
 
@@ -142,7 +162,7 @@ class Merger:
         found = []
         for number, occurrences in sorted(wire.split(element).items()):
             if number in self._nested:
-                _, kind, merger = self._nested[number]
+                _, kind, merger, _ = self._nested[number]
                 found += [merger.unknown_part(_message_in(kind, one)) for one in occurrences]
             elif not self._is_own(number):
                 found += [one.raw for one in occurrences]
@@ -189,10 +209,10 @@ def _changed(
         if new == old:
             found.append(one)
         elif kind == "dict":
-            entry = wire.split(one.payload or b"") | {2: [wire.delimited(2, new)]}
-            found.append(wire.delimited(number, wire.join(entry)))
+            entry = wire.split(one.payload or b"") | {2: [wire.nested(2, new)]}
+            found.append(wire.nested(number, wire.join(entry)))
         else:
-            found.append(wire.delimited(number, new))
+            found.append(wire.nested(number, new, is_group=one.is_group))
     return found
 
 

@@ -8,23 +8,31 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
+from google.protobuf.unknown_fields import UnknownFieldSet
+
+from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.model.binding.codec import groups_in_use, records_within
 from pytikv.model.binding.message_classes import class_of
 from pytikv.model.binding.message_merging import LostElementError, Merger, has_dropped
-from pytikv.model.errors import RowError
+from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.records import wire
 from pytikv.model.records.bodies import REFUSALS
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
+from pytikv.model.records.kinds.protobuf.descriptors import entry_of
+from pytikv.model.records.kinds.protobuf.unknown_fields import has_unknown, nested_messages
 from pytikv.model.rows.changes import PUT, UPDATE, UPKEEP, Write
 from pytikv.model.rows.hooks import WriteHook
 from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.stamps import time_of_write
+from pytikv.model.schema.catalog.rules import RecordChecks
 from pytikv.model.schema.definition.fields import Field, Record, by_name
 from pytikv.model.schema.definition.fit import FieldFit, Fit
+from pytikv.model.schema.definition.messages import is_opaque
 from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.schema.definition.subtypes import includes
 from pytikv.model.schema.definition.types import Type, map_records
+from pytikv.model.storage.stored_rows import StoredRows
 
 
 class MessageCodec[R](RowCodec[R]):
@@ -63,6 +71,40 @@ def _is_wider(field: FieldFit) -> bool:
 
 def _scalars(field: Field) -> Type:
     return map_records(field.type, lambda _: {"$ref": ""})
+
+
+def group_check(stored: StoredRows[Any], fit: Fit) -> RecordChecks | None:
+    """Return the check of the rows that a class reads, or None if it has no group and no delimited message."""
+    has_groups = any(is_opaque(one.stored) for record in records_within([fit.record]) for one in record.fields)
+    return _GroupTypes(stored) if has_groups else None
+
+
+class _GroupTypes(RecordChecks):
+    """Refuses a class that declares another wire type for a field within a group than a stored row has.
+
+    The schema has a group only as bytes, so `fit` cannot notice that. A parser would show the field as unset.
+    """
+
+    def __init__(self, stored: StoredRows[Any]) -> None:
+        self._stored = stored
+
+    def require(self, backend: TxnBackend, row_key: bytes, values: Sequence[bytes], record: Any) -> None:
+        for path, message in nested_messages(record) if has_unknown(record) else ():
+            is_in_group = any(field.type == field.TYPE_GROUP for field in path)
+            for unknown in UnknownFieldSet(message) if is_in_group else ():
+                field = message.DESCRIPTOR.fields_by_number.get(unknown.field_number)
+                # A number that a closed enum lacks is an unknown field too, and so is a map entry that has one.
+                if field is None or entry_of(field) or (field.enum_type and isinstance(unknown.data, int)):
+                    continue
+                name, key = ".".join(one.name for one in (*path, field)), self._stored.key_to_show(row_key)
+                raise SchemaError(
+                    f"table {self._stored.records.table!r}: the field {name!r} is stored with another type than it is "
+                    f"declared with, in the row with the key {shown(key)}. A type cannot change: add a new field"
+                )
+
+    def require_page(self, backend: TxnBackend, found: Sequence[tuple[bytes, bytes]], records: Sequence[Any]) -> None:
+        for (row_key, value), record in zip(found, records, strict=True):
+            self.require(backend, row_key, (value,), record)
 
 
 class UnknownFields(WriteHook):

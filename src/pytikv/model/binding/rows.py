@@ -25,7 +25,7 @@ from pytikv.model.binding.hooks import (
     Validation,
     ZonedExpiry,
 )
-from pytikv.model.binding.messages import MessageCodec, message_hooks, wider_fields
+from pytikv.model.binding.messages import MessageCodec, group_check, message_hooks, wider_fields
 from pytikv.model.binding.validators import ValidatorCheck
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.records.classes import Records
@@ -107,6 +107,8 @@ class BoundRows[R](Rows[R]):
         self._validators: ValidatorCheck | None = None
         if self._has_program_class and records.runs_code and isinstance(codec, BoundCodec):
             catalog.record_checks = self._validators = ValidatorCheck(encoder, codec, layout, declared, schema, fit)
+        elif isinstance(codec, MessageCodec):
+            catalog.record_checks = group_check(encoder.stored, fit)
 
     def validator_error(self, row: StoredRow, record: R) -> RowError | None:
         return None if self._validators is None else self._validators.error_for(row.row_key, row.values[0], record)
