@@ -7,6 +7,7 @@ from google.protobuf import (
     descriptor_pb2,
     descriptor_pool,
     duration_pb2,
+    empty_pb2,
     field_mask_pb2,
     message_factory,
     struct_pb2,
@@ -17,7 +18,7 @@ from google.protobuf import (
 Proto = descriptor_pb2.FieldDescriptorProto
 
 _FIELD = re.compile(r"(?:(optional|repeated|required|oneof \w+) )?(map<\w+, ?[\w.]+>|[\w.]+) (\w+) ?= ?(\d+)")
-_WELL_KNOWN = (timestamp_pb2, duration_pb2, struct_pb2, wrappers_pb2, any_pb2, field_mask_pb2)
+_WELL_KNOWN = (timestamp_pb2, duration_pb2, struct_pb2, wrappers_pb2, any_pb2, field_mask_pb2, empty_pb2)
 
 
 def message(fields, /, syntax="proto3", is_closed=False, **others):

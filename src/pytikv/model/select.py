@@ -431,6 +431,8 @@ class Select[T](Subquery):
         """Convert fetched rows to the query's results: add related rows, or pick the field of `values`."""
         if self._relatives:
             return await with_relatives(self._queries, self._relatives, reads, rows)
+        if (as_result := self._table.queries.rows.records.as_result) is not None:
+            rows = as_result(list(rows))
         if self._value is None:
             return rows
         return [row[self._value] for row in rows]

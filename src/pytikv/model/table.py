@@ -24,8 +24,9 @@ transaction of its own, with retries.
 
 from __future__ import annotations
 
+import functools
 import inspect
-from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, overload
 
 from pytikv.calls.iterators import take_all
@@ -535,6 +536,8 @@ class ReflectedTable(Table[dict[str, Any]]):
     as they are stored. A row that still needs an upgrade function gets no defaults, and has its version under
     `"@version"`.
 
+    A protobuf table evaluates queries as with its class, and gives each nested message as a dict of its fields.
+
     Methods that write or need the class raise WrongType.
 
     Attributes:
@@ -572,12 +575,30 @@ def _refuse(table: ReflectedTable, /, *args: object, **options: object) -> None:
     raise read_only(table.name)
 
 
+def _with_dicts(read: Callable[..., object]) -> Callable[..., object]:
+    """Wrap a method that returns rows, so that the messages of a reflected protobuf table become dicts."""
+
+    async def later(as_result: Callable[[Any], object], found: Awaitable[object]) -> object:
+        return as_result(await found)
+
+    @functools.wraps(read)
+    def method(table: ReflectedTable, /, *args: object, **options: object) -> object:
+        found, as_result = read(table, *args, **options), table.rows.records.as_result
+        if as_result is None:
+            return found
+        return later(as_result, found) if inspect.isawaitable(found) else as_result(found)
+
+    return method
+
+
 _READS: Final = frozenset({"get", "get_many", "exists", "by", "select", "watch", "index_states", "reflect"})
 """The methods that a reflected table has too."""
 
 for _name, _ in inspect.getmembers(Table, inspect.isfunction):
     if not _name.startswith("_") and _name not in _READS:
         setattr(ReflectedTable, _name, _refuse)
+for _name in ("get", "get_many", "by"):
+    setattr(ReflectedTable, _name, _with_dicts(getattr(Table, _name)))
 
 
 async def _reflected(db: AsyncTransactionClient, name: str, prefix: bytes) -> ReflectedTable:

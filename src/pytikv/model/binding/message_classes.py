@@ -1,7 +1,7 @@
 """Generate a protobuf class from a stored schema, to read and write rows without the application's class. No I/O.
 
 This is the counterpart of `structs`. The class has the current field names, and its own descriptor pool. A closed enum
-becomes an int32, so the class also reads values that the schema does not allow.
+becomes an open one, so the class also reads values that the schema does not allow.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from google.protobuf import descriptor_pb2
 
 from pytikv.model.records.classes import Records
 from pytikv.model.records.kinds import records_of
+from pytikv.model.records.kinds.protobuf.descriptors import GENERATED_FILE
 from pytikv.model.schema.definition.field_types import MEMBERS
 from pytikv.model.schema.definition.fields import Field, Record, by_name
 from pytikv.model.schema.definition.message_types import message_class
@@ -72,7 +73,7 @@ class _File:
     """Builds one proto3 file descriptor. `scope` maps the record names of enclosing messages to their type names."""
 
     def __init__(self, is_wide: bool) -> None:
-        self.proto = descriptor_pb2.FileDescriptorProto(name="pytikv/stored.proto", syntax="proto3")
+        self.proto = descriptor_pb2.FileDescriptorProto(name=GENERATED_FILE, syntax="proto3")
         self.imports: dict[str, descriptor_pb2.FileDescriptorProto] = {}
         self._is_wide = is_wide
 
@@ -126,7 +127,7 @@ class _File:
             wire_type = "bytes"
         elif self._is_wide:
             wire_type = WIDER.get(wire_type, (wire_type,))[0]
-        elif wire_type == "enum" and "enum" not in arm and 0 in arm.get(MEMBERS, {}).values():
+        elif wire_type == "enum" and arm.get(MEMBERS):
             proto.type_name = self._add_enum(arm)
         elif wire_type == "enum":
             wire_type = "int32"
@@ -146,7 +147,8 @@ class _File:
         # The members of an enum belong to the scope around it, so each enum gets a message of its own.
         holder = self._new_message("Enum")
         enum = holder.enum_type.add(name="_Values_")
-        # The first member must be zero.
-        for name, number in sorted(arm[MEMBERS].items(), key=lambda member: member[1] != 0):
+        # The first member must be zero, which a closed enum may lack.
+        members = arm[MEMBERS] if 0 in arm[MEMBERS].values() else {"_0_": 0, **arm[MEMBERS]}
+        for name, number in sorted(members.items(), key=lambda member: member[1] != 0):
             enum.value.add(name=name, number=number)
         return f".{holder.name}.{enum.name}"

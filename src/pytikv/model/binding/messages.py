@@ -8,8 +8,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-from google.protobuf.unknown_fields import UnknownFieldSet
-
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.model.binding.codec import groups_in_use, records_within
 from pytikv.model.binding.message_classes import class_of
@@ -20,7 +18,7 @@ from pytikv.model.records.bodies import REFUSALS
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.kinds.protobuf.descriptors import entry_of
-from pytikv.model.records.kinds.protobuf.unknown_fields import has_unknown, nested_messages
+from pytikv.model.records.kinds.protobuf.unknown_fields import has_unknown, nested_messages, unknown_fields
 from pytikv.model.rows.changes import PUT, UPDATE, UPKEEP, Write
 from pytikv.model.rows.hooks import WriteHook
 from pytikv.model.rows.new_rows import NewRow
@@ -91,7 +89,7 @@ class _GroupTypes(RecordChecks):
     def require(self, backend: TxnBackend, row_key: bytes, values: Sequence[bytes], record: Any) -> None:
         for path, message in nested_messages(record) if has_unknown(record) else ():
             is_in_group = any(field.type == field.TYPE_GROUP for field in path)
-            for unknown in UnknownFieldSet(message) if is_in_group else ():
+            for unknown in unknown_fields(message) if is_in_group else ():
                 field = message.DESCRIPTOR.fields_by_number.get(unknown.field_number)
                 # A number that a closed enum lacks is an unknown field too, and so is a map entry that has one.
                 if field is None or entry_of(field) or (field.enum_type and isinstance(unknown.data, int)):

@@ -13,4 +13,5 @@ To reflect the table `user`:
 description.
 2. `rows` builds the `Rows` object from it, so that gets and queries run as for a declared table.
 3. `dicts` decodes each row to a dict, and `typed_values` converts values such as dates to their described types.
+   The rows of a protobuf table stay `messages` of a generated class until the application gets them.
 """

@@ -14,6 +14,7 @@ from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.fields import ClassView, Field, classes_of
 from pytikv.model.records.framing import BODY
 from pytikv.model.records.kinds.protobuf.dicts import dict_of
+from pytikv.model.records.kinds.protobuf.unknown_fields import has_unknown
 from pytikv.model.records.renames import resolved
 from pytikv.model.reflection.typed_values import TypedValues, hint_of
 from pytikv.model.schema.definition.description import Description
@@ -103,8 +104,7 @@ class DictBody(Body[Row]):
 
     def _members(self, bodies: list[bytes]) -> Row:
         if self._codec == "protobuf":
-            found = self._of_bytes(b"".join(bodies))
-            return found if self._translate is None else self._translate(found)
+            return self._of_bytes(b"".join(bodies))
         library: Any = msgspec.json if self._codec == "json" else msgspec.msgpack
         merged: Row = {}
         for body in bodies:
@@ -114,18 +114,8 @@ class DictBody(Body[Row]):
     def _of_bytes(self, whole: bytes) -> Row:
         if not self._message:
             return {BODY: whole}
-        return row_of_message(self._message, whole)
-
-
-def row_of_message(cls: Any, body: bytes) -> Row:
-    """Decode `body` with the message class `cls` to a dict. If it has unknown fields, add its bytes under `BODY`."""
-    message = cls.FromString(body)
-    message.DiscardUnknownFields()
-    # The runtime in pure Python would not compute the size of one message again.
-    size = message.ByteSize()
-    if size < len(body) and size < cls.FromString(body).ByteSize():
-        return dict_of(message) | {BODY: body}
-    return dict_of(message)
+        message = self._message.FromString(whole)
+        return dict_of(message) | ({BODY: whole} if has_unknown(message) else {})
 
 
 class DictCodec(RowCodec[Row]):

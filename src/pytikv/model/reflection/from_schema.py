@@ -8,13 +8,10 @@ from typing import Any
 
 import msgspec
 
-from pytikv.model.binding.message_classes import class_of, message_of
-from pytikv.model.binding.message_merging import Purger
+from pytikv.model.binding.message_classes import message_of
 from pytikv.model.binding.structs import declaration_of
 from pytikv.model.binding.translation import Context, Members, RecordTranslation
 from pytikv.model.records.classes import Records
-from pytikv.model.records.framing import BODY
-from pytikv.model.reflection.dicts import row_of_message
 from pytikv.model.schema.definition.declared import schema_of_fields
 from pytikv.model.schema.definition.description import Description, FieldDescription, IndexDescription, RefDescription
 from pytikv.model.schema.definition.field_types import REFERENCE
@@ -102,8 +99,6 @@ def _described(type_: Type, definitions: dict[str, Type], around: dict[str, str]
 
 def translation_of(schema: StoredSchema) -> Callable[[Members], Members]:
     """Return a function that adds the stored defaults to the members of a row, and removes the dropped fields."""
-    if schema.codec == "protobuf":
-        return _message_translation(schema)
     library: Any = msgspec.json if schema.codec == "json" else msgspec.msgpack
     context = Context(library, shows_unknown=True, open_records=(), translations={})
     translation = RecordTranslation(fit(declaration_of(schema, schema.fields), schema).record, context)
@@ -114,16 +109,6 @@ def translation_of(schema: StoredSchema) -> Callable[[Members], Members]:
         if schema.has_extras:
             return shown
         return {name: value for name, value in shown.items() if name in stored_names}
-
-    return translated
-
-
-def _message_translation(schema: StoredSchema) -> Callable[[Members], Members]:
-    cls, purged = class_of(schema.record), Purger(schema.record, {})
-
-    def translated(members: Members) -> Members:
-        # A row shows its bytes if it has unknown fields. Dropped ones do not count.
-        return row_of_message(cls, purged(members[BODY])) if BODY in members else members
 
     return translated
 

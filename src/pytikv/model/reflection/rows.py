@@ -5,15 +5,18 @@ from __future__ import annotations
 import dataclasses
 import sys
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple, NoReturn
+from typing import Any, NamedTuple, NoReturn
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.errors import RowError, SchemaError, read_only
+from pytikv.model.records.classes import Records
+from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.framing import VERSION
 from pytikv.model.reflection.dicts import DictCodec, DictRecords, Row
 from pytikv.model.reflection.from_schema import require_fit, translation_of
+from pytikv.model.reflection.messages import ReflectedMessages
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.new_rows import Encoder
 from pytikv.model.schema.catalog.index_forms import IndexForm, described_index
@@ -64,15 +67,33 @@ def reflected_rows(reflection: Reflection) -> Rows[Row]:
     return rows
 
 
-def _rows_from_schema(reflection: Reflection, stored_schema: StoredSchema) -> Rows[Row]:
+def _rows_from_schema(reflection: Reflection, stored_schema: StoredSchema) -> Rows[Any]:
     one, catalog = reflection.description, reflection.catalog
-    records = DictRecords(one, has_extras=one.has_extras or reflection.has_others)
-    codec = DictCodec(one, records, translation_of(stored_schema))
+    has_extras = one.has_extras or reflection.has_others
     indexes = {name: index for name, index in stored_schema.indexes.items() if name in catalog.live()}
     schema = dataclasses.replace(_without_indexes(one, catalog, one.expires), indexes=indexes)
-    layout = (TextLayout if schema.is_text else Layout)(schema, records, codec)
-    stored = _StoredDicts(layout, records, codec, range(sys.maxsize))
-    own = _Catalog(_SchemaDeclaration(layout, records, codec, 0), lambda _: _Rules(schema, reflection))
+    if one.descriptor:
+        return _rows(reflection, schema, ReflectedMessages(one, stored_schema.record, has_extras=has_extras))
+    return _rows(reflection, schema, DictRecords(one, has_extras=has_extras))
+
+
+def _rows(
+    reflection: Reflection, schema: DeclaredTable, records: Records[Any], current: range = range(sys.maxsize)
+) -> Rows[Any]:
+    """Assemble the `Rows`. `current` has the versions of the rows that need no upgrade."""
+    one, make_layout = reflection.description, TextLayout if schema.is_text else Layout
+    codec: RowCodec[Any]
+    stored: StoredRows[Any]
+    if isinstance(records, DictRecords):
+        codec = DictCodec(one, records, None if reflection.schema is None else translation_of(reflection.schema))
+        layout = make_layout(schema, records, codec)
+        stored = _StoredDicts(layout, records, codec, current)
+    else:
+        codec = RowCodec(records, one.codec, version=one.version, plain=schema.is_text)
+        layout = make_layout(schema, records, codec)
+        stored = StoredRows(layout, records, codec, None)
+    declare = Declaration if reflection.schema is None else _SchemaDeclaration
+    own = _Catalog(declare(layout, records, codec, 0), lambda _: _Rules(schema, reflection))
     return Rows(Encoder(records, codec, layout, stored), own)
 
 
@@ -86,13 +107,15 @@ def _described_rows(reflection: Reflection) -> Rows[Row]:
     description, catalog, missing, seen, has_others, _ = reflection
     waits_below = max([*catalog.stored_memory.get("upgrades", ()), *description.upgrades], default=-1) + 1
     may_wait = waits_below > catalog.oldest_version(max(catalog.since.values(), default=0))
-    records = DictRecords(description, has_extras=description.has_extras or may_wait or has_others or bool(missing))
-    records.plain_cells = frozenset(name for name, classes in seen.items() if _is_of_one_kind(classes))
-    codec, schema = DictCodec(description, records), _schema(reflection, records)
-    layout = (TextLayout if schema.is_text else Layout)(schema, records, codec)
-    stored = _StoredDicts(layout, records, codec, range(waits_below, description.version + 1))
-    own = _Catalog(Declaration(layout, records, codec, 0), lambda _: _Rules(schema, reflection))
-    return Rows(Encoder(records, codec, layout, stored), own)
+    has_extras = description.has_extras or may_wait or has_others or bool(missing)
+    records: Records[Any]
+    # Only a dict can show the version of a row that waits for an upgrade.
+    if description.descriptor and not may_wait:
+        records = ReflectedMessages(description, None, has_extras=has_extras)
+    else:
+        records = DictRecords(description, has_extras=has_extras)
+        records.plain_cells = frozenset(name for name, classes in seen.items() if _is_of_one_kind(classes))
+    return _rows(reflection, _schema(reflection, records), records, range(waits_below, description.version + 1))
 
 
 def _is_of_one_kind(classes: Sequence[str]) -> bool:
@@ -107,7 +130,7 @@ def _without_indexes(one: Description, catalog: CatalogRow, expires: str | None)
     return DeclaredTable(one.name, one.key, {}, groups, main, one.shards, one.keys == "text", one.prefix, expires)
 
 
-def _schema(reflection: Reflection, records: DictRecords) -> DeclaredTable:
+def _schema(reflection: Reflection, records: Records[Any]) -> DeclaredTable:
     one, catalog, missing = reflection.description, reflection.catalog, reflection.missing
     schema = _without_indexes(one, catalog, _expiry(one, catalog))
     if schema.is_text and missing:
@@ -129,7 +152,7 @@ def _expiry(description: Description, catalog: CatalogRow) -> str | None:
 
 
 def _index(
-    name: str, form: IndexForm, schema: DeclaredTable, records: DictRecords, renamed: Mapping[str, str]
+    name: str, form: IndexForm, schema: DeclaredTable, records: Records[Any], renamed: Mapping[str, str]
 ) -> IndexSchema | None:
     """Rebuild an index from its catalog `form`, or return None if queries cannot use it without the class."""
     plain = {word: value for word, value in form.items() if word not in ("partial", "covers")}

@@ -383,7 +383,7 @@ class Writer[R]:
 
     def put_operation(self, record: R, id: int | None = None, replaces: bool = False) -> Operation:
         """Encode `record` for a batch, with `id` if given. `replaces` is True for a load. Raises RowError."""
-        if self.encoder.records.kind == "reflected":
+        if self.encoder.records.is_reflected:
             raise read_only(self.table_id[1])
         if id is not None and self.ids is not None:
             record = self.ids.filled(record, id)
@@ -411,7 +411,7 @@ class Writer[R]:
 
     def delete_operation(self, key: Any) -> Operation:
         """Check and encode the key of a row to delete. Raises RowError."""
-        if self.encoder.records.kind == "reflected":
+        if self.encoder.records.is_reflected:
             raise read_only(self.table_id[1])
         encoded = self._layout.encoded(key)
         place, row_key = self._layout.unsharded_key(encoded), self._layout.row_key(encoded)

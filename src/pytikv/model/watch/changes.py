@@ -113,7 +113,8 @@ class RecordChange[R]:
                 self._rows.check_record(self._backend, self._row_key, stored, record)
         except RowError as error:
             raise self._located(error, name) from error.__cause__
-        return record
+        as_result = self._rows.records.as_result
+        return record if as_result is None else as_result(record)
 
     def _located(self, error: InvalidArgument, name: str) -> RowError:
         """Return `error` as a RowError that names the attribute `name` and the commit timestamp of this change."""

@@ -23,13 +23,20 @@ class RoundTripCheck:
     def sample(self, records: list[Any]) -> list[Any]:
         """Return the leading `records` of a page that need the check: all, one or none.
 
-        Raises RowError for a reflected row that lacks a field which the format cannot leave out.
+        Raises RowError for a reflected row that lacks a field which the format cannot leave out, and for a message with
+        an extension that the format cannot hold.
         """
+        # A library reads its own JSON back.
+        if self._records.has_own_json:
+            for record in records:
+                if lost := self._records.lost_in_export(record, self._format):
+                    raise self._refused(record, *lost)
+            return []
         if self._records.is_reflected and self._format != "jsonl":
             # A row of another version is exported as it is stored. The load decides whether to accept it.
             self._refuse_missing([row for row in records if VERSION not in row])
-        # A library reads its own JSON back, and reflected rows have no class to be loaded into.
-        if self._records.has_own_json or self._records.is_reflected:
+        # Reflected rows have no class to be loaded into.
+        if self._records.is_reflected:
             return []
         # Flat records of scalars always round-trip, unless the constructor changes them, which one row reveals.
         return records if self._is_deep else records[:1]

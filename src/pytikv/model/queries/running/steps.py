@@ -162,7 +162,8 @@ class Matching:
     def _keeps(self, record: object, has_failed: bool) -> bool:
         if has_failed:
             return True
-        if self.passed == self.wanted or not self.function(record):
+        as_result = self.records.as_result
+        if self.passed == self.wanted or not self.function(record if as_result is None else as_result(record)):
             return False
         self.passed += 1
         return True

@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final, NamedTuple, Protocol
 
 from pytikv._support.atomic_files import replace_atomically
+from pytikv._support.dates import datetime
 from pytikv.client.txn.admin.deletion_notes import range_delete_since
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of
@@ -45,6 +46,8 @@ from pytikv.model.formats.sources.arrow_input import require_pyarrow
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.plans import QueryPlan
 from pytikv.model.queries.running.executor import RowPages
+from pytikv.model.records.classes import Records
+from pytikv.model.records.hints import reachable
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.storage.layout import Span
 from pytikv.model.table import Table
@@ -70,12 +73,21 @@ class FileFormat(NamedTuple):
         require_pyarrow("Parquet files")
         from pytikv.model.formats.arrow.parquet import ParquetFileWriter
 
-        return ParquetFileWriter(rows, self.types)
+        return ParquetFileWriter(rows, _with_nanoseconds(rows.records, self.types))
 
     def text_files(self, rows: Rows[Any]) -> TextFileWriter:
         """Return the writer for a table in CSV or JSON lines."""
         csv = CsvWriter(self.delimiter, self.null, spreadsheet=self.spreadsheet and self.format == "csv")
         return TextFileWriter(rows, self.format, csv, self.null, is_packed=self.is_packed)
+
+
+def _with_nanoseconds(records: Records[Any], types: Any) -> Any:
+    """Add string columns to `types` for the times of a reflected protobuf table. Arrow's times have microseconds."""
+    if not (records.is_reflected and records.has_own_json and isinstance(types, Mapping | None)):
+        return types
+    times = {datetime.timedelta} if "datetime" in (types or {}) else {datetime.datetime, datetime.timedelta}
+    names = [name for name, field in records.fields.items() if any(arm in times for arm in reachable(field.hint))]
+    return {**dict.fromkeys(names, "string"), **(types or {})}
 
 
 def rest_of(table: Table[Any], part: JobPart) -> QueryPlan:

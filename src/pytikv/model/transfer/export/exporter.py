@@ -22,6 +22,7 @@ from pytikv.jobs.fence import read_fence
 from pytikv.jobs.parts import JobPart, totals
 from pytikv.jobs.splitting import refine
 from pytikv.model.errors import RowError
+from pytikv.model.records.framing import BODY
 from pytikv.model.regions import TablePart, table_parts
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.schema.definition.stored_description import fields_digest
@@ -271,6 +272,10 @@ def _is_moved(file: Path, target: Path) -> bool:
 logger: Final = logging.getLogger("pytikv.export")
 
 _KEPT: Final = "; the exported rows are kept, and the next run of this export writes them without reading them again"
+_AS_BYTES: Final = (
+    "a row with fields that the schema does not describe, such as extensions and groups, has its bytes in "
+    f"{BODY!r}, which a load refuses: export with the table's class for a file that loads"
+)
 _CONTINUED: Final = (
     "this run continued an unfinished export, so the rows are as they were when that one began: "
     "export again for the present rows"
@@ -314,6 +319,8 @@ def with_notes(report: ExportReport, table: Table[Any], *, has_old_rows: bool) -
         report.notes.append(
             f"the class omits {', '.join(map(repr, omitted))}, so the export is not a complete copy of the table"
         )
+    if table.rows.records.has_own_json and table.rows.records.has_extras:
+        report.notes.append(_AS_BYTES)
     for note in report.notes:
         logger.warning("the export of table %r: %s", table.name, note)
     return report

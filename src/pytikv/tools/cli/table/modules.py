@@ -229,6 +229,8 @@ def _readable(spec: str | None, name: str, client: Callable[[], TransactionClien
     table = _searched(db, name) if prefix is None else Table.reflect(db, name, prefix=unescape(prefix))
     if table.missing:
         output.note(table.missing)
+    # Commands print messages as protobuf's JSON, as they do with the class, so they need no dicts.
+    table.rows.records.as_result = None
     return table
 
 

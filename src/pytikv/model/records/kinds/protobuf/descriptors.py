@@ -9,7 +9,12 @@ TIMESTAMP: Final = PACKAGE + "Timestamp"
 DURATION: Final = PACKAGE + "Duration"
 TIMES: Final = (TIMESTAMP, DURATION)
 WRAPPERS: Final = "google/protobuf/wrappers.proto"
-WITH_OWN_JSON: Final = frozenset(PACKAGE + name for name in ("Struct", "Value", "ListValue", "FieldMask", "Any"))
+DOCUMENTS: Final = frozenset(PACKAGE + name for name in ("Struct", "Value", "ListValue"))
+WITH_OWN_JSON: Final = DOCUMENTS | {PACKAGE + "FieldMask", PACKAGE + "Any"}
+AS_BYTES: Final = "@protobuf"
+"""The only member of the JSON object that has a serialized document; see `json_form`."""
+GENERATED_FILE: Final = "pytikv/stored.proto"
+"""The file of the classes that are generated from a stored schema."""
 
 
 def is_message(cls: Any) -> bool:
@@ -23,9 +28,10 @@ def has_own_json(cls: Any) -> bool:
 
 
 def bare_json_fields(cls: Any) -> frozenset[str]:
-    """Return the fields whose message JSON writes as a bare value, such as `Value` and `BoolValue`."""
+    """Return the fields whose message JSON writes as a bare value, such as `Value`, `BoolValue` and `FieldMask`."""
     names = {field.name: getattr(field.message_type, "full_name", "") for field in cls.DESCRIPTOR.fields}
-    return frozenset(name for name, one in names.items() if one.startswith(PACKAGE) and one.endswith("Value"))
+    bare = ("Value", "FieldMask")
+    return frozenset(name for name, one in names.items() if one.startswith(PACKAGE) and one.endswith(bare))
 
 
 def is_repeated(field: Any) -> bool:

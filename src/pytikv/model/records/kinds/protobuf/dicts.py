@@ -5,7 +5,8 @@ A nested message, including a well-known type, becomes a dict. A repeated field 
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import contextlib
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from pytikv.model.errors import RowError, explained, shown
@@ -15,17 +16,20 @@ from pytikv.model.records.kinds.protobuf.descriptors import is_repeated
 
 def dict_of(message: Any) -> dict[str, Any]:
     """Return the known fields of a message."""
-    return {name: _plain(value) for name, value in message_values(message).items()}
+    return {name: with_dicts(value) for name, value in message_values(message).items()}
 
 
-def _plain(value: Any) -> Any:
-    if value is None or isinstance(value, (int, float, str, bytes)):
+def with_dicts(value: Any) -> Any:
+    """Return a message, a container of a message or a dict of fields, with dicts and lists in place of these."""
+    if isinstance(value, dict):
+        return {name: with_dicts(one) for name, one in value.items()}
+    if not hasattr(type(value), "MergeFrom"):
         return value
     if hasattr(value, "ListFields"):
         return dict_of(value)
     if isinstance(value, Mapping):
-        return {key: _plain(value[key]) for key in sorted(value)}
-    return list(map(_plain, value))
+        return {key: with_dicts(value[key]) for key in sorted(value)}
+    return list(map(with_dicts, value))
 
 
 def with_messages(message: Any, changes: Mapping[str, Any], table: str) -> dict[str, Any]:
@@ -43,6 +47,16 @@ def with_messages(message: Any, changes: Mapping[str, Any], table: str) -> dict[
             raise RowError(text, table=table, field=name) from error
         found[name] = getattr(holder, name)
     return found
+
+
+def as_operand(cls: Any, convert: Callable[[Any], Any], value: Any) -> Any:
+    """Apply `convert` to the `value` of a condition. The dict of a message of the class `cls` becomes that first."""
+    if isinstance(value, dict):
+        # The caller reports a dict that does not fit.
+        with contextlib.suppress(TypeError, ValueError, AttributeError):
+            _fill(message := cls(), value)
+            value = message
+    return convert(value)
 
 
 def _set(message: Any, field: Any, value: Any) -> None:

@@ -17,6 +17,7 @@ from typing import Annotated, Any
 
 from pytikv._support.dates import datetime
 from pytikv.model.records.kinds.protobuf.descriptors import (
+    GENERATED_FILE,
     TIMES,
     TIMESTAMP,
     WRAPPERS,
@@ -52,14 +53,21 @@ def _element_hint(field: Any) -> Any:
     from google.protobuf.message_factory import GetMessageClass
 
     holder = GetMessageClass(nested)
-    read_text = functools.partial(own_text, holder)
-    if nested.full_name in TIMES:
-        cls, tz = (datetime.datetime, True) if nested.full_name == TIMESTAMP else (datetime.timedelta, None)
-        return Annotated[cls, Refinement(convert=plain, holder=holder, read_text=read_text, tz=tz)]
-    if nested.file.name == WRAPPERS:
+    cls, options = holder, {}
+    held: dict[str, Any] = {"convert": plain, "holder": holder, "read_text": functools.partial(own_text, holder)}
+    if nested.full_name == TIMESTAMP:
+        cls, options = datetime.datetime, {**held, "tz": True}
+    elif nested.full_name in TIMES:
+        cls, options = datetime.timedelta, held
+    elif nested.file.name == WRAPPERS:
         cls, options = _scalar(nested.fields[0])
-        return Annotated[cls, Refinement(**{"convert": plain, **options}, holder=holder, read_text=read_text)]
-    return holder
+        options = held | options
+    # An application cannot create the messages of a generated class. It has their dicts.
+    if field.file.name == GENERATED_FILE:
+        from pytikv.model.records.kinds.protobuf.dicts import as_operand
+
+        options["convert"] = functools.partial(as_operand, holder, options.get("convert", plain))
+    return Annotated[cls, Refinement(**options)] if options else cls
 
 
 def _scalar(field: Any) -> tuple[type, dict[str, Any]]:

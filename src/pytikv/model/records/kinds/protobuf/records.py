@@ -14,7 +14,7 @@ from pytikv.model.errors import explained, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import ClassView, Field
 from pytikv.model.records.kinds.protobuf.descriptors import bare_json_fields
-from pytikv.model.records.kinds.protobuf.values import MisfitError, filled
+from pytikv.model.records.kinds.protobuf.values import WRAPPED_STRING, MisfitError, filled
 
 if TYPE_CHECKING:
     from pytikv.model.records.plain import Plain
@@ -36,6 +36,7 @@ class MessageRecords[R](Records[R]):
         super().__init__(view, table)
         self.json_cells = bare_json_fields(view.cls)
         cls: Any = view.cls
+        self._wrapped_strings = [name for name in self.json_cells if str in (self.fields[name].classes or ())]
         self.field_numbers = {field.name: field.number for field in cls.DESCRIPTOR.fields}
 
     def typed_changes(self, changes: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -105,13 +106,26 @@ class MessageRecords[R](Records[R]):
         return self.get(filled(self.cls(), {name: value}, is_json=True), name)
 
     def own_json(self, record: Any, encode: Callable[[Any], bytes]) -> bytes:
-        from google.protobuf import json_format
-
-        members = json_format.MessageToDict(record, preserving_proto_field_name=True)
+        members = self.json_members(record)
         if not members:
             # A load rejects an empty object.
             members = dict(itertools.islice(self.default_members(self.fields).items(), 1))
         return json.dumps(members, ensure_ascii=False).encode()
+
+    def json_members(self, record: Any) -> dict[str, Any]:
+        """Return the members of the JSON object of a message."""
+        from pytikv.model.records.kinds.protobuf.json_form import json_of
+
+        return typing.cast("dict[str, Any]", json_of(record))
+
+    def lost_in_export(self, record: Any, format: str) -> tuple[str, str] | None:
+        from pytikv.model.records.kinds.protobuf.unknown_fields import lost_extension
+
+        # Parquet has a `StringValue` as a plain string, so a load cannot tell such a one from an old export.
+        for name in self._wrapped_strings if format == "parquet" else ():
+            if WRAPPED_STRING.fullmatch(getattr(record, name).value):
+                return name, "a load would take its string for a wrapper: use the format csv or jsonl"
+        return lost_extension(record, keeps_known=format == "jsonl")
 
     def default_members(self, names: Iterable[str]) -> dict[str, Any]:
         return {name: self._json_defaults[name] for name in names if name in self._json_defaults}

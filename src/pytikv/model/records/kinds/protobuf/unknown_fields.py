@@ -7,7 +7,15 @@ import functools
 from collections.abc import Iterator
 from typing import Any
 
+from google.protobuf.unknown_fields import UnknownFieldSet
+
 from pytikv.model.records.kinds.protobuf.descriptors import entry_of, is_repeated
+
+
+def unknown_fields(message: Any) -> list[Any]:
+    """Return the unknown fields of a message itself."""
+    found: Any = UnknownFieldSet(message)
+    return list(found)
 
 
 def has_unknown(message: Any) -> bool:
@@ -36,3 +44,24 @@ def reachable_messages(described: Any) -> frozenset[Any]:
         found |= new
         waiting += new
     return frozenset(found)
+
+
+def lost_extension(record: Any, *, keeps_known: bool) -> tuple[str, str] | None:
+    """If an export would lose an extension within `record`, return the field that holds it, and the reason.
+
+    `keeps_known` says that the format has a place for the extensions whose definition is imported.
+    """
+    for path, message in nested_messages(record) if _is_extendable(record.DESCRIPTOR) else ():
+        name = path[0].name if path and not path[0].is_extension else ""
+        for field, _ in () if keeps_known else message.ListFields():
+            if field.is_extension:
+                return name, f"it has the extension {field.full_name}: use the format jsonl"
+        for number in (one.field_number for one in unknown_fields(message)):
+            if any(start <= number < end for start, end in message.DESCRIPTOR.extension_ranges):
+                return name, f"it has an unknown extension with the number {number}: import the module that defines it"
+    return None
+
+
+@functools.lru_cache(1024)
+def _is_extendable(described: Any) -> bool:
+    return any(one.extension_ranges for one in reachable_messages(described))

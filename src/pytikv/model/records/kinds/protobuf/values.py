@@ -15,6 +15,8 @@ from typing import Any, Final
 
 from pytikv._support.dates import datetime
 from pytikv.model.records.kinds.protobuf.descriptors import (
+    AS_BYTES,
+    DOCUMENTS,
     DURATION,
     PACKAGE,
     TIMES,
@@ -34,12 +36,13 @@ _SECONDS: Final = re.compile(r"-?[\d.]+s|-?\d+\.\d{7,9}")
 """Matches a `Duration` in protobuf's notation, or a number of seconds that a timedelta would round."""
 _NANOSECONDS: Final = re.compile(r"\.\d{6}(\d{1,3})(?!\d)")
 """Finds the digits that Python's times lack."""
-_WRAPPED_STRING: Final = re.compile(r'\{"value":"(?:[^"\\]|\\.)*"\}')
+WRAPPED_STRING: Final = re.compile(r'\{"value":"(?:[^"\\]|\\.)*"\}')
 """Matches a `StringValue` that was written as an object with its one field."""
 _JSON_BOOLS: Final = {"true": True, "false": False}
 _PLAIN_NAMES: Final = {TIMESTAMP: "datetime or a Timestamp", DURATION: "timedelta or a Duration"}
 _FLOAT32_OVERFLOW: Final = 2.0**128 - 2.0**103
 """The least number that IEEE 754 rounds to infinity in 32 bits."""
+_FIELDS_OF_VALUE: Final = {f"{kind}_value" for kind in ("null", "number", "string", "bool", "struct", "list")}
 
 
 class MisfitError(ValueError):
@@ -145,7 +148,7 @@ def _setter(field: Any, is_json: bool) -> Callable[[Any, Any], None]:
         for key, value in values.items():
             key = convert_key(_JSON_BOOLS.get(key, key) if is_json and has_bool_keys else key)
             if convert is None:
-                _fill(held[key], value, is_json)
+                fill(held[key], value, is_json)
             else:
                 held[key] = convert(value)
 
@@ -155,7 +158,7 @@ def _setter(field: Any, is_json: bool) -> Callable[[Any, Any], None]:
         held = getattr(message, name)
         if convert is None:
             for value in values:
-                _fill(held.add(), value, is_json)
+                fill(held.add(), value, is_json)
         else:
             held.extend(list(map(convert, values)))
 
@@ -165,11 +168,11 @@ def _setter(field: Any, is_json: bool) -> Callable[[Any, Any], None]:
     if is_repeated(field):
         return set_list
     if convert is None:
-        return lambda message, value: _fill(getattr(message, name), value, is_json)
+        return lambda message, value: fill(getattr(message, name), value, is_json)
     return lambda message, value: setattr(message, name, convert(value))
 
 
-def _fill(target: Any, value: Any, is_json: bool) -> None:
+def fill(target: Any, value: Any, is_json: bool) -> None:
     """Give the nested message `target` a value."""
     described = target.DESCRIPTOR
     name = described.full_name
@@ -191,19 +194,55 @@ def _fill(target: Any, value: Any, is_json: bool) -> None:
             raise ValueError("a Duration has at most 10,000 years")
         target.FromTimedelta(value)
         target.FromNanoseconds(target.ToNanoseconds() + getattr(value, "nanoseconds", 0))
-    elif name in WITH_OWN_JSON and (is_json or name == PACKAGE + "Struct" or not isinstance(value, Mapping)):
-        from google.protobuf import json_format
-
-        try:
-            json_format.ParseDict(value, target)
-        except json_format.ParseError as error:
-            raise ValueError(str(error)) from None
+    elif name in WITH_OWN_JSON and not _has_fields(name, value, is_json):
+        _parse(target, value, is_json)
     elif isinstance(value, Mapping):
         filled(target, value, is_json=is_json)
     elif described.file.name == WRAPPERS and value is not None:
         filled(target, {"value": value}, is_json=is_json)
     else:
         raise TypeError(f"it must be a {_PLAIN_NAMES.get(name, described.name)}")
+
+
+def _has_fields(name: str, value: Any, is_json: bool) -> bool:
+    """Return True if `value` is a dict of the fields of the well-known type `name`, and not its own JSON."""
+    if not isinstance(value, Mapping):
+        return False
+    if name in DOCUMENTS:
+        return not is_json and name != PACKAGE + "Struct"
+    return "@type" not in value
+
+
+def _parse(target: Any, value: Any, is_json: bool) -> None:
+    """Fill a well-known type from its own JSON. `is_json` says that it may be from an export; see `json_form`."""
+    from google.protobuf import json_format
+    from google.protobuf.message import DecodeError
+
+    has_members = is_json and issubclass(type(value), Mapping)
+    members = value if has_members else {}
+    if _is_old_export(target.DESCRIPTOR.name, members):
+        raise ValueError(
+            f"it has the internal fields of a {target.DESCRIPTOR.name}, as pytikv 0.7 exported them without the class, "
+            "and would be loaded as another document: export the table again"
+        )
+    try:
+        if members.keys() == {AS_BYTES}:
+            target.ParseFromString(_bytes_of_text(members[AS_BYTES]))
+        else:
+            json_format.ParseDict(value, target)
+    except (json_format.ParseError, DecodeError) as error:
+        raise ValueError(str(error)) from None
+
+
+def _is_old_export(name: str, value: Any) -> bool:
+    """Return True if `value` is the message `name` as a dict of all its fields, and not its own JSON."""
+    if not isinstance(value, Mapping):
+        return False
+    if name == "ListValue":
+        return value.keys() == {"values"}
+    if name == "Struct" and value.keys() == {"fields"} and isinstance(value["fields"], Mapping):
+        return all(_is_old_export("Value", one) for one in value["fields"].values())
+    return name == "Value" and value.keys() == _FIELDS_OF_VALUE
 
 
 def _scalar_converter(field: Any, is_json: bool) -> Callable[[Any], Any]:
@@ -257,7 +296,7 @@ def own_text(cls: Any, text: str) -> Any:
     """
     name = cls.DESCRIPTOR.full_name
     if name == PACKAGE + "StringValue":
-        if _WRAPPED_STRING.fullmatch(text):
+        if WRAPPED_STRING.fullmatch(text):
             raise ValueError("this may be a string or its wrapper: write it as JSON, in a column that ends in :json")
     elif text.startswith(('{"seconds":', '{"value":')):
         return filled(cls(), json.loads(text), is_json=True)
