@@ -129,6 +129,14 @@ def test_the_commands_read_and_print_values_as_with_the_class(run, url):  # noqa
         assert run("table", "query", "shop", condition, "stock=2", "--scan", "--field", "id").out == "1\n"
 
 
+def test_the_commands_print_the_defaults_of_fields(run, url):  # noqa: F811 (fixtures)
+    with pytikv.connect(url) as db:
+        SHOPS.put(db, Row(id=0, mail="a"))
+    assert run("table", "query", "shop", "--field", "id", "--field", "level").out == "0\tLOW\n"
+    found = json.loads(run("table", "get", "shop", "0", "--json").out)
+    assert list(found.items()) == [("id", "0"), ("stars", 0), ("stops", []), ("level", "LOW"), ("mail", "a")]
+
+
 def test_a_closed_enum_has_its_names(run, url):  # noqa: F811 (fixtures)
     cls = message("optional int64 id = 1; optional Level level = 2", "proto2", Level={"LOW": 1, "HIGH": 2})
     with pytikv.connect(url) as db:

@@ -19,7 +19,7 @@ from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import command
 from pytikv.tools.cli.pairs import PairFlags
 from pytikv.tools.cli.session import transaction_client
-from pytikv.tools.cli.table.cells import texts_of
+from pytikv.tools.cli.table.cells import row_of, texts_of
 from pytikv.tools.cli.table.modules import TablesOption, readable_table
 
 if TYPE_CHECKING:
@@ -127,9 +127,9 @@ def _print_row(
 ) -> None:
     parts = change.key if len(key_fields) > 1 else (change.key,)
     key = dict(zip(key_fields, map(_plain_part, parts), strict=True))
-    new = None if change.record is None else texts.to_builtins(change.record)
+    new = None if change.record is None else row_of(texts, change.record)
     if as_json:
-        old = None if change.old_record is None else texts.to_builtins(change.old_record)
+        old = None if change.old_record is None else row_of(texts, change.old_record)
         _print_json(change, {"key": key, "record": new, "old_record": old})
     else:
         _print_line(change, output.json_text(key), None if new is None else output.json_text(new))

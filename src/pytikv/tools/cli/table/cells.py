@@ -26,6 +26,15 @@ def texts_of(table: Table[Any]) -> RecordConverter[Any]:
     return RecordConverter(table.rows.records, null="")
 
 
+def row_of(texts: RecordConverter[Any], record: Any) -> dict[str, Any]:
+    """Return a record as JSON values by field name, with the defaults that protobuf's JSON omits."""
+    row = texts.to_builtins(record)
+    if not texts.records.omits_defaults:
+        return row
+    row = texts.records.default_members(texts.fields) | row
+    return {name: row[name] for name in texts.fields if name in row} | row
+
+
 def key_of(table: Table[Any], words: Sequence[str]) -> Any:
     """Convert the words of a command line to a row's key."""
     texts, fields = texts_of(table), table.schema.key_fields

@@ -14,7 +14,7 @@ from pytikv.tools.cli.confirmation import YesOption, confirm_deletion, refuse_em
 from pytikv.tools.cli.failures import FAILED, USAGE, Failure, fail
 from pytikv.tools.cli.options import command
 from pytikv.tools.cli.session import transaction_client
-from pytikv.tools.cli.table.cells import KeyArgument, check_fields, key_of, no_row, show_row, texts_of
+from pytikv.tools.cli.table.cells import KeyArgument, check_fields, key_of, no_row, row_of, show_row, texts_of
 from pytikv.tools.cli.table.modules import NameArgument, TableFlags, find_table, readable_table
 
 if TYPE_CHECKING:
@@ -110,7 +110,7 @@ def update(
         row = table.update(db, wanted, **values)
     if row is None:
         raise no_row(table, key)
-    show_row(texts.to_builtins(row), as_json=flags.as_json)
+    show_row(row_of(texts, row), as_json=flags.as_json)
 
 
 def _assignments(words: Sequence[str]) -> dict[str, str]:

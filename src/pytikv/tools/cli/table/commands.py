@@ -12,7 +12,7 @@ import typer
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.options import command
-from pytikv.tools.cli.table.cells import KeyArgument, cell, check_fields, key_of, no_row, show_row, texts_of
+from pytikv.tools.cli.table.cells import KeyArgument, cell, check_fields, key_of, no_row, row_of, show_row, texts_of
 from pytikv.tools.cli.table.changes import delete, drop, put, truncate, update
 from pytikv.tools.cli.table.files import export, load
 from pytikv.tools.cli.table.listing import ls, show
@@ -44,7 +44,7 @@ def get(
         row = table.get(client().snapshot(), wanted)
     if row is None:
         raise no_row(table, key)
-    show_row(_chosen(texts_of(table).to_builtins(row), field), as_json=flags.as_json)
+    show_row(_chosen(row_of(texts_of(table), row), field), as_json=flags.as_json)
 
 
 def _is_open(table: Table[Any]) -> bool:
@@ -129,7 +129,7 @@ def _show_results(
     # One more row shows whether the output is complete.
     wanted = wanted._replace(limit=limit + 1 if limit else None)
     found = iter(cast("Iterable[object]", table.queries.iterate(db, wanted)))
-    rows = (_chosen(texts.to_builtins(row), chosen) for row in islice(found, limit or None))
+    rows = (_chosen(row_of(texts, row), chosen) for row in islice(found, limit or None))
     _show_rows(table, rows, chosen, as_json=as_json)
     if limit and next(found, None) is not None:
         output.note(f"stopped after {output.amount(limit, 'row')}; --limit 0 shows all")
