@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+import pytikv
 from pytikv.errors import InvalidArgument
 from pytikv.model import (
     CheckViolation,
@@ -23,9 +24,13 @@ from pytikv.model import (
     UniqueViolation,
     columns,
 )
+from pytikv.tools.doctor import examine
+from tests.support.command_line import run, url
 from tests.support.frozen import freeze, opened
 from tests.support.messages import message
 from tests.support.table_parts import inner_table
+
+__all__ = ["run", "url"]
 
 SAMPLES = Path(__file__).with_name("samples-0.7.0")
 Row = message(
@@ -175,6 +180,24 @@ def test_no_query_uses_a_divergent_index(old, name, expected):
             query.using(name).all(old)
 
 
+def test_a_table_without_the_class_uses_no_divergent_index_either(old):
+    table = Table.reflect(old, "sale")
+    query = table.select(table.c.coupon == "SPRING", used=0).allow_scan()
+    assert ids(query, old) == [1, 2]
+    with pytest.raises(RowError, match="cannot use the index 'wrapper'"):
+        query.using("wrapper").all(old)
+
+
+def test_doctor_names_the_rules(old, run, url, monkeypatch):
+    monkeypatch.setattr(examine, "CHECKS", [check for check in examine.CHECKS if check.is_maintenance])
+    with pytikv.connect(url) as db:
+        db.run(lambda txn: txn.batch_put(dict(old.snapshot().scan())))
+        checks = run("doctor", "--json", "--timeout", "300").json()["checks"]
+    (found,) = [one for check in checks for one in check["findings"] if one["kind"] == "rule_divergent"]
+    assert {line.split("'")[1] for line in found["evidence"]} == {*DIVERGENT, *CHECKS, "times", "note", "code"}
+    assert "schema make NAME" in found["advice"]
+
+
 def test_a_query_that_needs_a_divergent_index_says_how_to_correct_it(old):
     table = released()
     with pytest.raises(RowError, match=r"index 'code' .* write c.coupon\['value'\] for c.coupon"):
@@ -193,6 +216,7 @@ def test_the_other_indexes_are_used(old, name):
     assert "index" in query.explain()
 
 
+@pytest.mark.long
 def test_make_names_the_rules_and_a_migration_replaces_them_after_the_rows_are_repaired(old, caplog):
     migrations, table = Migrations("migrations"), released()
     migrations.make([table], "initial", from_store=old)
