@@ -22,7 +22,7 @@ FENCED = re.compile(
 )
 ALLOWED = {
     # The name of a base class, in a list of those whose methods are known.
-    "model/records/allowlists.py": {"msgspec._core"},
+    "model/records/kinds/allowlists.py": {"msgspec._core"},
     # The code of our own closures is the key of a cache.
     "server/pd/route_maker.py": {"__code__"},
     # `run` asks which keywords its function takes. A signature would slow each call.

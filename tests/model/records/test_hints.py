@@ -24,8 +24,9 @@ import pydantic
 from google.protobuf import descriptor_pb2
 
 from pytikv.model.records import hints
-from pytikv.model.records.allowlists import _is_read_method, has_plain_defaults, runs_code
-from pytikv.model.records.fields import classes_of, has_records, is_flat, kind_of, property_of, view_of
+from pytikv.model.records.fields import classes_of, has_records, is_flat, property_of
+from pytikv.model.records.kinds.allowlists import _is_read_method, has_plain_defaults, runs_code
+from pytikv.model.records.kinds.views import kind_of, view_of
 from pytikv.model.records.nested_defaults import class_defaults, storing_defaults
 from pytikv.model.records.renames import names_for, resolved, to_fields
 

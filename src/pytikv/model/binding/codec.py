@@ -27,10 +27,10 @@ from pytikv.model.records.bodies import Body, body_of
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.fields import Field as ClassField
-from pytikv.model.records.fields import view_of
 from pytikv.model.records.hints import class_of, is_model, reachable
 from pytikv.model.records.kinds.pydantic.dropped_keys import may_have_extras
 from pytikv.model.records.kinds.pydantic.schemas import settings_of
+from pytikv.model.records.kinds.views import view_of
 from pytikv.model.records.renames import resolved
 from pytikv.model.schema.definition.field_types import LIMITS
 from pytikv.model.schema.definition.fields import Field

@@ -14,8 +14,8 @@
 
 For `users.insert(txn, User(id=1, email="a@b.c"))`, the modules work as follows:
 
-1. When the table is declared, `fields` and `hints` inspect `User`, and `kinds` chooses a subclass of `classes.Records`.
-   `allowlists` decides whether the class runs code.
+1. When the table is declared, `kinds` inspects `User`, describes it with `fields` and `hints`, and chooses a subclass
+   of `classes.Records`. `kinds.allowlists` decides whether the class runs code.
 2. `codecs.RowCodec` checks the record. If type checks cannot prove that it is stored intact, a round trip through
    `equality` does. `values` converts the key fields and indexed terms (`terms`) to their declared types.
 3. `bodies` encodes the fields, through `plain` and `kinds.pydantic`, and `framing` adds the frame.

@@ -11,8 +11,9 @@ import typing
 from collections.abc import Mapping
 from typing import Any
 
-from pytikv.model.records.fields import ClassView, view_of
+from pytikv.model.records.fields import ClassView
 from pytikv.model.records.hints import arms, class_of, is_record
+from pytikv.model.records.kinds.views import view_of
 
 
 class PartialRecord:
@@ -24,7 +25,7 @@ class PartialRecord:
 
     def __getattr__(self, name: str) -> Any:
         view = self.__view
-        if view.kind == "protobuf" or any(field.name == name for field in view.fields):
+        if not view.has_properties or any(field.name == name for field in view.fields):
             raise AttributeError(f"the stored row has no field {name!r}")
         found = inspect.getattr_static(view.cls, name)
         return found.__get__(self, view.cls) if hasattr(found, "__get__") else found

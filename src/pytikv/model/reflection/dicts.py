@@ -28,7 +28,6 @@ Translate = Callable[[Row], Row]
 class DictRecords(Records[Row]):
     """Gives access to the fields of rows that are dicts. A row may lack fields, and may have additional members."""
 
-    kind = "reflected"
     is_reflected = True
 
     def __init__(self, description: Description, *, has_extras: bool) -> None:
@@ -36,7 +35,7 @@ class DictRecords(Records[Row]):
         fields = tuple(Field(name, hint, classes_of(hint), lambda: None) for name, hint in hints.items())
         # Exports find the types within a row through this class, which has no instances.
         cls: Any = msgspec.defstruct("dict", [(f"field{at}", hint) for at, hint in enumerate(hints.values())])
-        super().__init__(ClassView(self.kind, cls, fields), description.name)
+        super().__init__(ClassView(cls, fields), description.name)
         self.default_codec = description.codec
         self.has_extras = has_extras
         self.wire_names = {name: one.stored_name for name, one in description.fields.items() if name != one.stored_name}

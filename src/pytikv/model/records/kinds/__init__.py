@@ -1,6 +1,10 @@
 """The adapters for the kinds of records: dataclasses, msgspec structs, pydantic models and protobuf messages.
 
-An *adapter* is a subclass of `classes.Records`. `records_of` chooses it for a table's class.
+An *adapter* is a subclass of `classes.Records`. `records_of` chooses it for a table's class. `views` reads the fields
+of a class, also of a nested one, and `allowlists` decides whether it runs code. `rebuilt` has the updates that all
+adapters but protobuf's share.
+
+Only this package knows the names of the kinds. Other code reads the attribute of the adapter that it depends on.
 """
 
 from __future__ import annotations
@@ -20,11 +24,11 @@ def records_of[R](cls: type[R], table: str, codec: str = "json") -> Records[R]:
     """Return the `Records` for a table's class. Raises SchemaError if that kind of class is not supported."""
     # These modules import parts of this package.
     from pytikv.model.records.classes import require_msgspec
-    from pytikv.model.records.fields import kind_of, view_of
     from pytikv.model.records.kinds.dataclass import DataclassRecords
     from pytikv.model.records.kinds.protobuf.records import MessageRecords
     from pytikv.model.records.kinds.pydantic.records import ModelRecords, PydanticDataclassRecords
     from pytikv.model.records.kinds.struct import StructRecords
+    from pytikv.model.records.kinds.views import kind_of, view_of
 
     if not isinstance(cls, type):
         raise SchemaError(f"{_caller(table)}: cls must be {_KINDS}, not {shown(cls)}")

@@ -18,10 +18,11 @@ from typing import Any, Final
 import msgspec
 
 from pytikv._support.dates import unfrozen
-from pytikv.introspection.libraries import is_read_only, is_root_model, pydantic_fields
+from pytikv.introspection.libraries import is_read_only, pydantic_fields
 from pytikv.model.errors import SchemaError
 from pytikv.model.records import fields as classes
-from pytikv.model.records.hints import aliased, arms, class_of, is_model, stored_value, wire_names_of
+from pytikv.model.records.hints import aliased, arms, class_of, is_model, is_typed_dict, stored_value, wire_names_of
+from pytikv.model.records.kinds.views import is_optional_key, view_of
 from pytikv.model.records.plain import model_form
 from pytikv.model.records.scalars import scalar_of
 from pytikv.model.schema.definition.field_types import LIMITS, MEMBERS, NULL
@@ -129,7 +130,7 @@ class _Translator:
     def _arm(self, arm: Any, around: tuple[Any, ...]) -> Type:
         if typing.get_origin(arm) is typing.Literal:
             return _choice(typing.get_args(arm))
-        view = classes.view_of(arm)
+        view = view_of(arm)
         if view is not None and _has_named_fields(view):
             return self._record(arm, view, around)
         if self._is_endless(arm, around):
@@ -164,10 +165,10 @@ class _Translator:
 
     def _unnamed(self, view: classes.ClassView, around: tuple[Any, ...]) -> Type:
         """Return the type of a class that is stored without field names, such as a named tuple or a root model."""
-        if view.kind in ("protobuf", "typed dict"):
+        if view.form in ("message", "map"):
             return ANY
         fields = self._members(view, around)
-        if view.kind == "pydantic":
+        if view.form == "root":
             return fields[0].type
         arm = {"type": "array", "prefixItems": [field.type for field in fields]}
         names = [field.name for field in fields]
@@ -209,13 +210,10 @@ def _with_required_tags(arm: Type) -> Type:
 
 
 def _has_named_fields(view: classes.ClassView) -> bool:
-    cls: Any = view.cls
-    if view.kind == "struct":
-        return not cls.__struct_config__.array_like
-    if view.kind == "pydantic":
-        return not is_root_model(cls)
     # A step could not name a key with a dot, which a typed dict may have.
-    return view.kind in ("dataclass", "typed dict") and all(one.name and "." not in one.name for one in view.fields)
+    if is_typed_dict(view.cls):
+        return all(one.name and "." not in one.name for one in view.fields)
+    return view.form == "map"
 
 
 def _container(cls: type, inner: list[Type], *, is_fixed: bool) -> Type:
@@ -263,7 +261,7 @@ def _constant_default(cls: type, field: classes.Field) -> tuple[Any, ...]:
         except TypeError, ValueError:
             return ()
     info = pydantic_fields(cls).get(field.name)
-    view = classes.view_of(field.default if info is None else info.default_factory)
+    view = view_of(field.default if info is None else info.default_factory)
     if view is None or not _has_named_fields(view):
         return ()
     # The factory is a record's class, so its own defaults make up the value.
@@ -276,7 +274,7 @@ def _constant_default(cls: type, field: classes.Field) -> tuple[Any, ...]:
 
 
 def _may_be_absent(view: classes.ClassView, field: classes.Field) -> bool:
-    return classes.is_optional_key(view, field) or msgspec.UnsetType in arms(field.hint)
+    return is_optional_key(view, field) or msgspec.UnsetType in arms(field.hint)
 
 
 def _annotated_arms(hint: Any, notes: tuple[Any, ...]) -> Iterator[tuple[Any, tuple[Any, ...]]]:

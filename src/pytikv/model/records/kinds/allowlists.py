@@ -17,9 +17,10 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 from pytikv.introspection.libraries import is_pydantic_complete, pydantic_schema
-from pytikv.model.records.fields import ClassView, Field, kind_of, view_of
+from pytikv.model.records.fields import ClassView, Field
 from pytikv.model.records.hints import class_of, is_pydantic_dataclass, is_record, member_hints, notes_of, reachable
 from pytikv.model.records.kinds.pydantic.schemas import nodes_of
+from pytikv.model.records.kinds.views import kind_of, view_of
 from pytikv.model.records.scalars import BY_CLASS
 
 
@@ -84,7 +85,7 @@ _CONFIG: Final = _names(
 
 def runs_code(view: ClassView) -> bool:
     """Return True if reading a row of this class may run code that changes values, or if that is unknown."""
-    if view.kind == "protobuf":
+    if kind_of(view.cls) == "protobuf":
         return False
     return not all(map(_is_known, reachable(view.cls))) or not all(map(_has_known_hints, _records_in(view.cls)))
 
@@ -160,7 +161,7 @@ def _is_plain_enum(cls: type) -> bool:
 
 def _has_known_hints(view: ClassView) -> bool:
     """Return True if the `Annotated` metadata in the class's hints only checks or describes values."""
-    if view.kind == "pydantic":
+    if kind_of(view.cls) == "pydantic":
         # Its core schema shows what the annotations do.
         return True
     return all(_is_known_note(note) for hint in member_hints(view.cls).values() for note in notes_of(hint))

@@ -1,0 +1,83 @@
+"""Only `model/records/kinds/` asks for the kind of a table's records.
+
+Other code calls the adapter, reads one of its attributes, or asks the codec.
+"""
+
+import dataclasses
+import re
+
+import msgspec
+import pydantic
+import pytest
+
+from pytikv.model.records.kinds import records_of
+from tests.support.messages import message
+from tests.support.paths import ROOT
+
+SOURCE = ROOT / "src" / "pytikv"
+FOLDERS = ("model", "tools/cli", "tools/doctor", "tools/table_types")
+ASKS = re.compile(
+    r"""(?:records|view)\.kind\b
+    | kinds\.views\ import\ [^\n]*\bkind_of\b
+    | kinds\.(?:dataclass|struct|rebuilt|\w+\.records)\ import
+    | (?:==|!=|\bin)\ \(?"(?:dataclass|struct|pydantic|reflected|typed\ dict|named\ tuple)"
+    | \bis_(?:model|message|pydantic_dataclass)\([\w.]*(?:records|table)\.cls\)""",
+    re.VERBOSE,
+)
+TESTS_A_CLASS = re.compile(r"\bis_(?:model|message|pydantic_dataclass)\(")
+READERS_OF_CLASSES = {
+    "model/formats/arrow/shapes.py",
+    "model/formats/conversion/extended_json.py",
+    "model/formats/conversion/field_mapping.py",
+    "model/formats/conversion/name_matching.py",
+    "model/formats/conversion/nested_fields.py",
+    "model/formats/conversion/text_values.py",
+    "model/records/bodies.py",
+    "model/records/equality.py",
+    "model/records/hints.py",
+    "model/records/plain.py",
+    "model/records/values.py",
+    "model/schema/definition/hints.py",
+}
+"""The modules that walk through classes, which may be of any kind and have no adapter. The list may only shrink."""
+
+
+@pytest.fixture(scope="module")
+def sources():
+    paths = [path for folder in FOLDERS for path in (SOURCE / folder).rglob("*.py")]
+    texts = {path.relative_to(SOURCE).as_posix(): path.read_text("utf-8") for path in paths}
+    return {name: text for name, text in texts.items() if not name.startswith("model/records/kinds/")}
+
+
+def test_no_other_code_asks_for_the_kind(sources):
+    assert {name: found for name, text in sources.items() if (found := ASKS.findall(text))} == {}
+
+
+def test_only_the_listed_modules_test_for_the_library_of_a_class(sources):
+    assert {name for name, text in sources.items() if TESTS_A_CLASS.search(text)} == READERS_OF_CLASSES
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        'if self._records.kind != "protobuf":',
+        "from pytikv.model.records.kinds.views import kind_of, view_of",
+        "from pytikv.model.records.kinds.protobuf.records import MessageRecords",
+        'if name in ("dataclass", "struct"):',
+        "if is_model(self.records.cls):",
+    ],
+)
+def test_each_way_to_ask_is_found(line):
+    assert ASKS.search(line)
+
+
+def test_an_adapter_does_not_tell_its_kind():
+    classes = [
+        dataclasses.make_dataclass("Row", [("id", int)]),
+        msgspec.defstruct("Row", [("id", int)]),
+        pydantic.create_model("Row", id=(int, ...)),
+        message("int64 id = 1"),
+    ]
+    for records in (records_of(cls, "row") for cls in classes):
+        assert not hasattr(records, "kind")
+        assert not hasattr(records.view, "kind")
