@@ -71,7 +71,14 @@ class Bindings[T: _Rows]:
     `bind` creates a `Rows`, and raises SchemaError if the class does not fit. It gets None if no schema is stored.
     """
 
-    def __init__(self, place: TableLocation, bind: Callable[[StoredSchema | None], T]) -> None:
+    def __init__(
+        self,
+        place: TableLocation,
+        bind: Callable[[StoredSchema | None], T],
+        automatic: Callable[[], AutomaticSchemas[T]] | None = None,
+        *,
+        has_validators: bool = False,
+    ) -> None:
         self._place = place
         self._key = place.catalog_key
         self._beside = (place.schema_key, place.description_key)
@@ -81,9 +88,9 @@ class Bindings[T: _Rows]:
         self._last: tuple[Callable[[], object], Leases, View, int, Any] = (lambda: None, leases, leases.latest, 0, None)
         """From the last call: its backend, its leases, their view, when that is due for renewal, and the `Rows` chosen.
         """
-        self.automatic: Callable[[], AutomaticSchemas[T]] | None = None
-        """Only a declared table sets this. Without it, an automatic schema is used as it is, and never extended."""
-        self.has_validators = False
+        self.automatic = automatic
+        """Only a declared table has this. Without it, an automatic schema is used as it is, and never extended."""
+        self.has_validators = has_validators
         """Whether the class of a declared table runs code when a row is read."""
         self.has_schemas = False
         """Whether the table had a stored schema in any database."""

@@ -91,10 +91,10 @@ class Rows[R]:
     ) -> None:
         self.awaits_schema = declared is not None
         """Whether a write must first store the schema of the class, and then continue with another `Rows`."""
-        self.bindings: Bindings[Rows[R]] = bindings or Bindings(encoder.schema.place, self._bound)
+        place = encoder.schema.place
         if declared is not None:
-            self.bindings.automatic = declared.automatic
-            self.bindings.has_validators = encoder.records.runs_code
+            bindings = Bindings(place, self._bound, declared.automatic, has_validators=encoder.records.runs_code)
+        self.bindings: Bindings[Rows[R]] = bindings or Bindings(place, self._bound)
         self.on = self.bindings.on
         """Returns the `Rows` for a transaction's or snapshot's database. The methods that take keys call it themselves.
         """
