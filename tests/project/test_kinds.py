@@ -19,7 +19,7 @@ FOLDERS = ("model", "tools/cli", "tools/doctor", "tools/table_types")
 ASKS = re.compile(
     r"""(?:records|view)\.kind\b
     | kinds\.views\ import\ [^\n]*\bkind_of\b
-    | kinds\.(?:dataclass|struct|rebuilt|\w+\.records)\ import
+    | isinstance\(.*\b(?:Dataclass|PydanticDataclass|Struct|Model|Message)Records\b
     | (?:==|!=|\bin)\ \(?"(?:dataclass|struct|pydantic|reflected|typed\ dict|named\ tuple)"
     | \bis_(?:model|message|pydantic_dataclass)\([\w.]*(?:records|table)\.cls\)""",
     re.VERBOSE,
@@ -62,7 +62,7 @@ def test_only_the_listed_modules_test_for_the_library_of_a_class(sources):
     [
         'if self._records.kind != "protobuf":',
         "from pytikv.model.records.kinds.views import kind_of, view_of",
-        "from pytikv.model.records.kinds.protobuf.records import MessageRecords",
+        "if isinstance(rows.records, MessageRecords):",
         'if name in ("dataclass", "struct"):',
         "if is_model(self.records.cls):",
     ],
