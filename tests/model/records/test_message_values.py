@@ -78,7 +78,9 @@ def test_a_float_of_32_bits_equals_the_number_that_was_written(filled):
 
 def test_a_check_needs_its_limit_as_the_field_rounds_it(db):
     with pytest.raises(SchemaError, match=r"write c.stars <= 0.10000000149011612"):
-        Table("limited_message", Row, key="id", checks={"tenth": columns(Row).stars <= 0.1}).put(db, Row(id=1))
+        Table("limited_message", Row, key="id", checks={"tenth": columns(Row).stars <= 0.1}).put(
+            db, Row(id=1, stars=0.1)
+        )
     limited = Table("limited_message", Row, key="id", checks={"tenth": columns(Row).stars <= 0.10000000149011612})
     limited.put(db, Row(id=1, stars=0.1))
     with pytest.raises(CheckViolation):

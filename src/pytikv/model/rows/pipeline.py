@@ -22,7 +22,7 @@ from pytikv.client.txn.for_tables.access import (
 from pytikv.client.txn.for_tables.lending import SharedTransaction
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import KeyExists
-from pytikv.model.errors import RowError, RowExists, UniqueViolation
+from pytikv.model.errors import CheckViolation, RowError, RowExists, UniqueViolation
 from pytikv.model.rows.bindings import Bindings
 from pytikv.model.rows.changes import (
     DELETE,
@@ -168,8 +168,14 @@ class WritePipeline:
         for row, new in trial.written():
             # The actual write computes the row again.
             row.new = None
-            if write.source != UPKEEP:
+            if write.source == UPKEEP:
+                continue
+            try:
                 checks.enforce(new.record, given_key(new.key))
+            except CheckViolation:
+                # If no schema can have this check, the fault is in the declaration and not in the record.
+                await self._bindings.check_writable(txn)
+                raise
         return await self._bindings.for_writing(txn)
 
     async def renew[R](self, write: Write[R], pending: Pending) -> None:
