@@ -138,6 +138,8 @@ class Test(Condition):
         self.path.validate(model)
         for given in self.operands:
             if _has_plain_document(self.operand_type, given.value):
+                if model.has_limit("messages as dicts"):
+                    raise Inapplicable
                 model.refuse_by_limit("contents of documents")
         try:
             self._values(model)

@@ -9,10 +9,12 @@ import tempfile
 import types
 import uuid
 import weakref
+from collections.abc import Mapping, MutableSequence
 from unittest import mock
 
 import typer.main
 from google.protobuf import json_format, message_factory
+from google.protobuf.message import Message
 from typer.testing import CliRunner
 
 import pytikv
@@ -60,6 +62,19 @@ def holder_for(row):
         return holder
 
     return held
+
+
+def returning_dicts(held):
+    """Return `held` for a protobuf table without its class, where a message is a dict of its fields."""
+
+    def as_dicts(value):
+        if isinstance(value, Message):
+            return {field.name: as_dicts(one) for field, one in value.ListFields()}
+        if isinstance(value, Mapping):
+            return {key: as_dicts(value[key]) for key in value}
+        return list(map(as_dicts, value)) if isinstance(value, MutableSequence) else value
+
+    return lambda *arguments, **options: as_dicts(held(*arguments, **options))
 
 
 def not_held(name, value, nanos=0):

@@ -48,10 +48,12 @@ def table_source(rules: list[Rule], variant: Variant) -> str:
     return f"c = columns(Row)\nt = table = Table('row', Row, key='id', {', '.join(options)})\n"
 
 
-def reflection_source(row: Type) -> str:
+def reflection_source(row: Type, variant: Variant) -> str:
     """Return the lines after which the steps use no class: records are dicts, and enums are ints."""
     nested = {one.cls: one for one in row.parts() if one.name == "record" and one is not row}
-    lines = ["t = reflected(db)", "c, Color, held = t.c, COLOR_NUMBERS, not_held"]
+    lines = ["t = reflected(db)", "c, Color = t.c, COLOR_NUMBERS"]
+    if variant.kind == "protobuf":
+        lines.append("held = returning_dicts(held)")
     for name, record in nested.items():
         lines.append(f"{name} = dict_maker({ {field: one.default for field, one in record.fields.items()} })")
     return "\n".join([*lines, ""])

@@ -51,7 +51,7 @@ class Case(NamedTuple):
         source += "db = new_database()\ncommand(db, table, 'store-schema')\n"
         source += "".join(f"table.put(db, {spelled(self.row, row)})\n" for row in self.stored)
         if not self.variant.has_class:
-            source += programs.reflection_source(self.row)
+            source += programs.reflection_source(self.row, self.variant)
         if self.step is not None:
             source += f"print({self.step.source})\n" + f"print({_ALL_ROWS})\n" * self.step.writes
         return source
@@ -172,7 +172,7 @@ class _Session:
             model.rules = [rule for rule in model.rules if self._try_rules([rule], None)]
             self._create(model.rules)
         self._reflected_names = dict(self._names)
-        exec(_compiled(programs.reflection_source(model.row), "exec"), self._reflected_names)
+        exec(_compiled(programs.reflection_source(model.row, self._variant), "exec"), self._reflected_names)
 
     def _create(self, rules: list[Rule]) -> None:
         registry._registered.clear()

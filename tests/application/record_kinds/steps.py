@@ -529,7 +529,7 @@ class _Steps:
         def meaning(model: Model) -> int:
             if format_ == "parquet":
                 model.variant = model.variant if has_class else model.variant.reflected
-                _refuse_arrow_misfits(model, list(model.stored.values()))
+                _refuse_arrow_misfits(model, list(model.stored.values()), is_export=True)
             return len(model.stored)
 
         if draw.chance(0.25):
@@ -720,14 +720,14 @@ def _arrow_type(type_: Type) -> str:
 
 def _is_json_in_arrow(model: Model, type_: Type) -> bool:
     names = {part.name for part in type_.parts()}
-    is_untyped = "record" in names and model.variant.kind != "protobuf" and model.has_limit("nested fields")
+    is_untyped = "record" in names and model.has_limit("nested fields")
     return is_untyped or not names.isdisjoint(("Struct", "union"))
 
 
-def _refuse_arrow_misfits(model: Model, rows: list[Row]) -> None:
+def _refuse_arrow_misfits(model: Model, rows: list[Row], *, is_export: bool = False) -> None:
     typed = {name: one for name, one in model.row.fields.items() if not _is_json_in_arrow(model, one)}
     for type_, value in leaves(list_of(record_of(**typed)), rows):
-        if getattr(value, "nanos", 0):
+        if getattr(value, "nanos", 0) and not (is_export and model.has_limit("times in Parquet")):
             model.refuse_by_limit("nanoseconds")
         if type_.family == "int" and not -(2**63) <= value < 2**63:
             model.refuse_by_limit("large integers in Arrow")
