@@ -530,6 +530,8 @@ class _Steps:
             if format_ == "parquet":
                 model.variant = model.variant if has_class else model.variant.reflected
                 _refuse_arrow_misfits(model, list(model.stored.values()), is_export=True)
+                for row in model.stored.values():
+                    _refuse_ambiguous_cells(model, row)
             return len(model.stored)
 
         if draw.chance(0.25):
@@ -552,7 +554,7 @@ class _Steps:
                 try:
                     empty = {name: one.default for name, one in model.row.fields.items()}
                     values = {name: record[name] for name in empty} | (wrong if record is records[0] else {})
-                    if format_ == "csv":
+                    if format_ in ("csv", "parquet"):
                         _refuse_ambiguous_cells(model, values)
                     model.write([model.changed(empty, values)])
                     written += 1
