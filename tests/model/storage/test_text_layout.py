@@ -326,3 +326,17 @@ def test_a_list_with_none_and_a_range_without_an_end(db: Any) -> None:
     ada, bob = table.put_many(db, [User(1, "ada"), User(2, "bob")])
     assert table.select(table.c.email.in_([None, "ada"])).all(db) == [ada]
     assert table.select(table.c.email >= "b").all(db) == [bob]
+
+
+def test_a_query_that_may_scan_filters_by_a_value_that_no_entry_can_hold(db):
+    @dataclass
+    class Tagged:
+        id: int
+        tag: str
+
+    table = Table("tagged", Tagged, key="id", index=["tag"], keys="text")
+    table.put(db, Tagged(1, "a"))
+    query = table.select(table.c.tag.in_(["a", "a_b"]))
+    assert query.allow_scan().all(db) == [Tagged(1, "a")]
+    with pytest.raises(RowError, match="only the last part can contain '_'"):
+        query.all(db)

@@ -213,6 +213,13 @@ class Planner[R]:
             except RowError as as_filter:
                 text = f"{error}: pass fewer values. As a filter: {as_filter}"
                 raise TooManyRanges(text, table=error.table) from None
+        except RowError as error:
+            # For the same reason, a value that text keys cannot hold becomes a filter if the query may scan.
+            is_searched = request.searches.get(error.field, FILTER) is not FILTER
+            if self._is_text and is_searched and request.query.scan and request.query.named is None:
+                with contextlib.suppress(RowError):
+                    return self._within_limit(request._replace(searches={**request.searches, error.field: FILTER}))
+            raise
 
     def plans_for_cursor(self, query: Query, best: QueryPlan) -> Iterator[QueryPlan]:
         """Yield each plan that may have produced a cursor of `query`, beginning with the current plan, `best`."""
