@@ -146,10 +146,6 @@ class Test(Condition):
         except Refused:
             self.path.skip_if_untyped(model)
             raise
-        # No row can have such an element, and a search of the index is refused like a write.
-        is_indexed = any(index.is_each and index.parts[0].source == self.path.source for index in model.indexes())
-        if is_indexed and self.operand_type.family in ("float", "bytes") and model.has_limit("types in an index"):
-            raise Inapplicable
 
     def holds(self, model: Model, row: Row) -> bool:
         return bool(self.verdict(model, row))

@@ -13,26 +13,21 @@ from tests.support.paths import ROOT
 
 FOLDER = ROOT / "tests/application/record_kinds"
 MODEL = ("cells", "conditions", "fields", "limits", "reference", "steps")
-# This list may only shrink.
-KNOWN_FINDINGS = re.compile(
-    r"protobuf without the class: .*|protobuf: (declare|export|load|query_command|write_command)"
-)
-
-
-def require_agreement(outcome):
-    for finding in outcome.findings:
-        step = finding.case.step.name if finding.case.step else "declare"
-        assert KNOWN_FINDINGS.fullmatch(f"{finding.case.variant.name}: {step}"), finding.describe()
 
 
 def test_a_short_seed_agrees_with_plain_python():
-    require_agreement(run_records(4, steps=10))
+    outcome = run_records(4, steps=10)
+    assert outcome.ok, outcome.describe()
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(10))
 def test_all_variants_agree_with_plain_python(seed):
-    require_agreement(run_records(seed))
+    # Protobuf has the most code of its own, so it gets more seeds.
+    outcome = run_records(seed, kinds=limits.KINDS if seed < 4 else ["protobuf"])
+    assert outcome.ok, outcome.describe()
+    # A table that refuses most rows would compare little.
+    assert outcome.counts()["compared"] > 2 * outcome.counts()["refused as expected"]
 
 
 @pytest.mark.long
