@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 import math
-from collections import Counter
 from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any
@@ -91,13 +90,10 @@ class Model:
         self.variant = variant
         self.rules: list[Rule] = []
         self.stored: dict[Any, Row] = {}
-        self.limits_met: Counter[str] = Counter()
 
     def has_limit(self, name: str) -> bool:
-        """Return True if the documented limit applies to this variant. Ask only where it changes the result."""
-        applies = self.variant.limits[name]
-        self.limits_met[name] += applies
-        return applies
+        """Return True if the documented limit applies to this variant."""
+        return self.variant.limits[name]
 
     def refuse_by_limit(self, name: str) -> None:
         if self.has_limit(name):

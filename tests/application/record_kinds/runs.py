@@ -74,7 +74,6 @@ class RecordsOutcome(Outcome):
     findings: list[Finding]
     steps: list[Step]
     figures: dict[str, int]
-    limits_met: Counter[str]
 
     def counts(self) -> dict[str, int]:
         return self.figures
@@ -100,7 +99,7 @@ def run_records(seed: int, steps: int = STEPS, kinds: Sequence[str] = KINDS) -> 
     rules, codec = draw_rules(draw), draw.choice(["json", "json", "msgpack"])
     drawn = draw_steps(draw, rules, steps)
     has_other_classes = draw.chance(0.3)
-    findings, figures, limits_met = [], Counter[str](), Counter[str]()
+    findings, figures = [], Counter[str]()
     for kind in kinds:
         for keys in KEY_FORMATS:
             variant = Variant(kind, keys, "protobuf" if kind == "protobuf" else codec, has_other_classes)
@@ -108,11 +107,10 @@ def run_records(seed: int, steps: int = STEPS, kinds: Sequence[str] = KINDS) -> 
                 session.run(rules, drawn)
             findings += session.findings
             figures += session.figures
-            limits_met += session.model.limits_met
     figures.update(f"{one.verdict} for {one.case.variant.name}" for one in findings)
     digest = hashlib.sha256("".join(step.source for step in drawn).encode()).hexdigest()[:16]
     options = SimulationOptions(clients=1)
-    return RecordsOutcome(seed, options, digest, 0.0, {}, None, findings, drawn, dict(figures), limits_met)
+    return RecordsOutcome(seed, options, digest, 0.0, {}, None, findings, drawn, dict(figures))
 
 
 # --- one variant ------------------------------------------------------------------------------------------------------
