@@ -82,11 +82,38 @@ async def test_no_scan_returns_to_deleted_keys(node, monkeypatch):
     monkeypatch.setattr(range_deletes, "_MOST_PAIRS", 10)
     await filled(node, 100)
     await range_deletes.delete_range(node, b"k", b"l")
-    starts = [request.start_key for request in node.requests("KvScan")]
+    last, *steps = node.requests("KvScan")
+    assert (last.reverse, last.limit) == (True, 1)
+    starts = [request.start_key for request in steps]
     assert starts == sorted(set(starts))
     node.steps = []
     await range_deletes.delete_range(node, b"k", b"l")
     assert node.names() == ["timestamp", "KvScan"]
+
+
+@pytest.mark.parametrize(("appended", "last_key"), [(1, "stays"), (10, "stays"), (1, "is consumed")])
+@simulated
+async def test_a_delete_does_not_follow_a_writer_that_appends(node, monkeypatch, appended, last_key):
+    """The writer appends at the end of the first of two regions, before each step."""
+
+    async def append_and_delete(txn, start, end):
+        assert len(written) < 10 * appended, "the delete does not end"
+        if start < b"m":
+            keys = [b"k9%03d" % (len(written) + number) for number in range(appended)]
+            written.extend(keys)
+            async with node.begin() as other:
+                await other.batch_put(dict.fromkeys(keys, b"v"))
+                await other.delete(b"l")
+        return await delete_step(txn, start, end)
+
+    written, delete_step = [], range_deletes.delete_first
+    node.store.split(b"m")
+    keys = await filled(node, 10)
+    await write(node, [b"l", b"z"] if last_key == "is consumed" else [b"z"])
+    monkeypatch.setattr(range_deletes, "_MOST_PAIRS", 4)
+    monkeypatch.setattr(range_deletes, "delete_first", append_and_delete)
+    await range_deletes.delete_range(node, b"k", b"zz")
+    assert await node.read(*keys, b"z", written[-1]) == [None] * 11 + [b"v"]
 
 
 @simulated
@@ -98,7 +125,7 @@ async def test_regions_are_emptied_at_the_same_time(node):
 
 
 @pytest.mark.parametrize("name", ["KvScan", "KvPrewrite"])
-@pytest.mark.parametrize(("nth", "outcome"), [(0, pytikv.Outcome.NOT_APPLIED), (2, pytikv.Outcome.UNDETERMINED)])
+@pytest.mark.parametrize(("nth", "outcome"), [(0, pytikv.Outcome.NOT_APPLIED), (3, pytikv.Outcome.UNDETERMINED)])
 @simulated
 async def test_a_failed_delete_can_be_repeated(node, monkeypatch, name, nth, outcome):
     monkeypatch.setattr(range_deletes, "_MOST_PAIRS", 3)

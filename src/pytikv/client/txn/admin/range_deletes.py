@@ -1,6 +1,7 @@
 """The two ways in which a client deletes a range of any size. After a failure, either can be repeated.
 
-`delete_range` works in *steps*. Each is an ordinary transaction that deletes the next keys of one region.
+`delete_range` works in *steps*. Each is an ordinary transaction that deletes the next keys of one region. The steps
+end at the key that was the region's last when they began, or they would follow a writer that appends for ever.
 
 `unsafe_destroy_range` removes the files on each store, with all versions and locks. A record in the range may be the
 only proof that a transaction has committed its keys outside the range, so such locks are resolved first. The call
@@ -86,19 +87,36 @@ async def delete_range(
     codec = backend.codec
     spared = codec.encode_range(*(_RESERVED if start < RESERVED_PREFIX else _NOTES))
 
+    stops: dict[bytes, bytes] = {}
+
     async def step(piece: Piece, _: Call) -> tuple[int, bytes | None]:
         for low, high in outside((piece.start_key, piece.end_key), spared):
-            # Without the keyspace's prefix, nothing is left of the end of a whole keyspace.
-            bounds = codec.decode_key(low), high[len(codec.prefix) :]
-            tries = Attempts(backend, attempts, is_own=True)
+            first = codec.decode_key(low)
+            if high not in stops:
+                # Without the keyspace's prefix, nothing is left of the end of a whole keyspace.
+                stops[high] = await _after_last_key(backend, first, high[len(codec.prefix) :])
+            if first >= stops[high]:
+                continue
+            bounds, tries = (first, stops[high]), Attempts(backend, attempts, is_own=True)
             if keys := await run_retried(AsyncTransaction, backend, delete_first, bounds, tries, lambda: options):
-                return len(keys), codec.encode_key(keys[-1]) + b"\0"
+                rest = keys[-1] + b"\0"
+                if len(keys) < _MOST_PAIRS and rest < stops[high]:
+                    # If another client has deleted the last key, there is room to append below it.
+                    stops[high] = await _after_last_key(backend, rest, stops[high])
+                return len(keys), codec.encode_key(rest)
         return 0, None
 
     try:
         await RangeTask(backend, *codec.encode_range(start, end), step, on_progress=on_progress).run()
     finally:
         note_deleted(start, end)
+
+
+async def _after_last_key(backend: TxnBackend, start: bytes, end: bytes) -> bytes:
+    """Return the successor of the last key in `[start, end)`, or `start` if the range is empty."""
+    pairs = AsyncSnapshot(backend, None, ReadOptions()).scan(start, end, limit=1, keys_only=True, reverse=True)
+    keys = [key async for key, _ in pairs]
+    return keys[0] + b"\0" if keys else start
 
 
 async def delete_first(txn: AsyncTransaction, start: bytes, end: bytes) -> list[bytes]:
