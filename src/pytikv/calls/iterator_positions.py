@@ -4,8 +4,9 @@ A *source* is an iterator or a readable stream. It is intact if its position is 
 counter and a stream for output are no sources, because a retry misses nothing of them. A wrapper, such as `enumerate`
 or an uploaded file, stands for the sources inside it.
 
-That is the rule for arguments. A source in the function's closure is intact unless it is known to have lost items,
-because that is where applications keep their sources of ids, and the cursors that each attempt executes again.
+That is the rule for arguments, and for streams. Any other source in the function's closure is intact unless it is
+known to have lost items, because that is where applications keep their sources of ids, and the cursors that each
+attempt executes again.
 """
 
 from __future__ import annotations
@@ -47,9 +48,14 @@ def watcher_of(given: object, *, is_argument: bool) -> Callable[[], bool] | None
     starts = [(source, measure(source)) for source in _sources(given)]
     if not starts:
         return None
-    if is_argument and any(start is None for _, start in starts):
+    if any(start is None and (is_argument or _is_stream(type(source))) for source, start in starts):
         return lambda: False
     return lambda: all(start == measure(source) for source, start in starts)
+
+
+def has_stream(given: object) -> bool:
+    """Return True for a stream, or for a wrapper of a file."""
+    return _is_stream(type(given)) or _wrapped_file(given) is not None
 
 
 def is_finished_generator(iterator: object) -> bool:

@@ -24,7 +24,7 @@ from typing import Any, Final, NamedTuple
 
 from pytikv._support.interrupts import pass_interrupt
 from pytikv.calls.blocks import current_block, surrounding_transactions
-from pytikv.calls.iterator_positions import is_finished_generator, may_be_source, watcher_of
+from pytikv.calls.iterator_positions import has_stream, is_finished_generator, may_be_source, watcher_of
 from pytikv.errors import InvalidArgument
 
 logger: Final = logging.getLogger("pytikv")
@@ -32,6 +32,7 @@ logger: Final = logging.getLogger("pytikv")
 _REMEDY: Final = "make a list of it before the transaction"
 _IDS_AS_ARGUMENT: Final = "If it only gives new ids, let the function take it from an outer scope. "
 _IDS_IN_CLOSURE: Final = "If it only gives new ids, replace it with itertools.count or an endless generator. "
+_FOR_FILES: Final = "Or open the file inside the function; rewinding it there is not enough. "
 _FUNCTIONS: Final = (FunctionType, MethodType)
 _COLLECTIONS: Final = (list, tuple, Sequence, Set, Mapping, MappingView)
 """The check for an abstract class is slow, so it comes last. `Collection` would match wrappers such as tqdm too."""
@@ -141,16 +142,17 @@ class UsedIterators:
             raise _used_up(given)
         # What a call has read is judged when the retry reads it again.
         if use is None and not is_intact():
-            self._report_reuse(given, _IDS_AS_ARGUMENT if is_argument else _IDS_IN_CLOSURE)
+            for_ids = _IDS_AS_ARGUMENT if is_argument else _IDS_IN_CLOSURE
+            self._report_reuse(given, _FOR_FILES if has_stream(given) else for_ids)
 
-    def _report_reuse(self, iterator: object, for_ids: str = "") -> None:
+    def _report_reuse(self, iterator: object, advice: str = "") -> None:
         if type(iterator) in self._reported:
             return
         self._reported.add(type(iterator))
         retry = f"with the same {type(iterator).__name__}"
         harm = "The retry may miss the items that the failed attempt has already read from it"
         error = InvalidArgument(
-            f"the transaction must be retried {retry}. {harm}. It has written nothing: {_REMEDY}. {for_ids}With "
+            f"the transaction must be retried {retry}. {harm}. It has written nothing: {_REMEDY}. {advice}With "
             "strict=False, this is a warning"
         )
         text = f"a transaction is retried {retry}. {harm}. If the retry needs them, {_REMEDY}"

@@ -836,7 +836,15 @@ def finished():
     return rows
 
 
+def begun_text_file():
+    """A text file refuses `tell` in the middle of an iteration."""
+    lines = io.TextIOWrapper(io.BytesIO(b"a\nb\nc\n"), encoding="ascii")
+    next(lines)
+    return lines
+
+
 LOSING_ITEMS = {
+    "text file that is read in chunks": (begun_text_file, 1),
     "file": (lambda: io.StringIO("a\nb\n"), 1),
     "csv": (lambda: csv.reader("ab"), 1),
     "csv with names": (lambda: csv.DictReader("abc"), 1),
@@ -877,6 +885,14 @@ def test_other_iterators_in_the_closure_are_retried(places, source, twin):
         assert program.attempts == 2
 
     play(script, places["embedded"], twin)
+
+
+def test_the_refusal_of_a_file_says_where_to_open_it(places):
+    async def script(program):
+        with pytest.raises(pytikv.InvalidArgument, match="open the file inside the function"):
+            await run_with_closure(program, "blocking", io.BytesIO(b"a\n"), 1)
+
+    play(script, places["embedded"], "blocking")
 
 
 def test_a_closure_may_have_a_variable_without_a_value(places):
