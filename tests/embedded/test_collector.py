@@ -170,7 +170,7 @@ def test_ended_transactions_and_lost_snapshots_hold_nothing_back(db, clock):
     with db.begin() as txn:
         txn.put(b"k", b"1")
     put(db, b"2")
-    commit_after(db, clock, DAY)
+    commit_after(db, clock, 2 * DAY)
     assert (versions(db), txn.is_open, lost.ts < txn.start_ts) == ([b"2"], False, True)
 
 
@@ -226,7 +226,8 @@ def test_the_store_remembers_the_last_life_time_that_a_program_gave_it(url, cloc
     with pytikv.connect(url) as db:
         assert kept_hours(db, clock) == 5
         db.gc(0)
-        assert kept_hours(db, clock) == 0.2
+        db.gc()
+        assert kept_hours(db, clock) == 5, "a call with the default life time, or less, applies only once"
 
 
 def test_the_longest_life_time_of_all_keyspaces_applies(clock):
@@ -235,27 +236,59 @@ def test_the_longest_life_time_of_all_keyspaces_applies(clock):
         assert kept_hours(cache, clock) == 48
 
 
-def test_a_program_that_has_not_run_for_a_week_resumes_its_watch(url, clock):
+def test_a_keyspace_with_data_and_without_a_life_time_keeps_a_day(url, clock):
+    with pytikv.connect(url, keyspace="cache", gc_life_time=HOUR) as cache:
+        assert kept_hours(cache, clock) == 1
+        with pytikv.connect(url, keyspace="orders") as orders:
+            put(orders, b"1")
+    with pytikv.connect(url, keyspace="cache") as cache:
+        assert kept_hours(cache, clock) == 24
+
+
+def test_gc_respects_the_life_times_of_other_keyspaces(url, clock, run):
+    with pytikv.connect(url, keyspace="audit", gc_life_time=30 * DAY) as audit:
+        put(audit, b"1", b"2")
+    clock.shift(29 * DAY)
+    assert "life time of the keyspace audit" in run("gc", "--url", url).err
+    with pytikv.connect(url, keyspace="cache") as cache, pytikv.connect(url, keyspace="audit") as audit:
+        assert cache.gc().blocker == "the life time of the keyspace audit (2592000 s)"
+        assert versions(audit) == [b"2", b"1"]
+        assert (audit.gc().blocker, versions(audit)) == ("", [b"2"])
+
+
+@pytest.mark.parametrize("before", ["nothing", "a command", "a reader", "a start that fails"])
+def test_a_program_that_has_not_run_for_a_week_resumes_its_watch(url, clock, run, before):
     with pytikv.connect(url) as db:
-        put(db, b"0", b"1")
-        clock.shift(2 * DAY)
         position = db.current_timestamp()
+        put(db, b"1")
     clock.shift(7 * DAY)
+    if before == "a command":
+        assert run("txn", "put", "other", "v", "--url", url).code == 0
+    elif before != "nothing":
+        with pytikv.connect(url) as db:
+            db.run(lambda txn: txn.get(b"k") if before == "a reader" else txn.put(b"other", b""))
+    clock.shift(HOUR if before == "a start that fails" else DAY)
     with pytikv.connect(url) as db:
         put(db, b"2")
-        assert versions(db) == [b"2", b"1"]
-        with db.watch(start_ts=position) as changes:
-            assert next(iter(changes)).value == b"2"
+        with db.watch(b"k", start_ts=position) as changes:
+            assert next(iter(changes)).value == b"1"
+
+
+def make_round_due(url, clock):
+    """Let the next commit of a program collect everything that is garbage now."""
+    clock.shift(2 * DAY)
+    with pytikv.connect(url) as db:
+        commit_after(db, clock, 0)
+    clock.shift(7 * HOUR)
 
 
 def test_short_programs_complete_a_round_together(url, clock, monkeypatch):
-    monkeypatch.setattr(collector, "RECORDS_PER_COMMIT", 16)
     keys = [b"%02d" % number for number in range(25)]
     with pytikv.connect(url) as db:
         for value in (b"1", b"2"):
             db.run(lambda txn, value=value: txn.batch_put(dict.fromkeys(keys, value)))
-        clock.shift(2 * DAY)
-        db.current_timestamp()
+    make_round_due(url, clock)
+    monkeypatch.setattr(collector, "RECORDS_PER_COMMIT", 16)
     left = []
     for _ in range(3):
         with pytikv.connect(url) as db:
@@ -291,8 +324,7 @@ def test_a_failed_step_does_not_fail_the_commit_and_is_retried_later(db, clock, 
 def test_commands_neither_collect_nor_change_the_life_time(url, clock, run):
     with pytikv.connect(url) as db:
         put(db, b"1", b"2")
-        clock.shift(3 * DAY)
-        db.current_timestamp()
+    make_round_due(url, clock)
     assert run("txn", "put", "other", "v", "--url", f"{url}?gc_life_time=1").code == 0
     assert run("gc", "--life-time", "30d", "--url", url).code == 0
     assert "collects its garbage while programs write" in run("doctor", "--url", url).out

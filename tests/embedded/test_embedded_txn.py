@@ -660,6 +660,8 @@ def test_readers_that_meet_a_direct_commit_find_its_primary_key(db: pytikv.Trans
         met.append(caught.value.lock_info.primary_lock)
         return type(store.engine).write(store.engine, batch)
 
+    # The first commit also writes for the store's own collection.
+    commit(db, first=b"0")
     store.txn.runner.engine.write = write
     try:
         commit(db, a=b"1", b=b"2")

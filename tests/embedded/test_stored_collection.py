@@ -1,4 +1,4 @@
-"""An embedded store of version 0.8.0 keeps its life times, its barriers and the position of its collection.
+"""An embedded store of version 0.8.0 keeps its life times, its barriers, and the mark and position of its collection.
 
 `python -m tests.embedded.test_stored_collection` wrote `samples/collection-0.8.0.json`. Do not renew it.
 """
@@ -51,6 +51,14 @@ def test_the_round_continues_and_the_life_time_and_the_barrier_apply():
         assert safe_point_after(12) == 8
         db.delete_gc_barrier("report")
         assert safe_point_after(2) == 22 - 7
+
+
+def test_a_newly_opened_store_counts_back_from_the_mark():
+    stored = json.loads(SAMPLE.read_bytes())
+    with time_machine.travel(WRITTEN + 30 * DAY), pytikv.connect("embedded://:memory:", keyspace="shop") as db:
+        meta_of(db).write({key.encode(): stored[key].encode() for key in ("gc/life_time/shop", "gc/mark")}, sync=True)
+        db.run(lambda txn: txn.put(b"z", b""))
+        assert (pytikv.Timestamp(db.gc_state().gc_safe_point).datetime - WRITTEN).days == 8 - 7
 
 
 if __name__ == "__main__":

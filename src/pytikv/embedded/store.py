@@ -87,7 +87,7 @@ class EmbeddedStore:
         self.api_version = version
         # A snapshot of an embedded store at a given time is exact to the millisecond.
         self.pd = PdServer(EngineMeta(engine), PdConfig(tso_step_ms=1), time=time, getrandbits=bits)
-        self.collector = Collector(EngineMeta(engine), self.pd)
+        self.collector = Collector(engine, self.pd)
         self.pd.oracle.save_bound()
         # A store in memory takes no timestamp before its first use, so that a test can still set a date in the past.
         causal_ts = CausalTs(self.pd.get_ts, _TIMESTAMPS_PER_BATCH, is_lazy=not engine.path)

@@ -135,10 +135,13 @@ class EmbeddedPd(EmbeddedView):
         return GcState(states.txn_safe_point, states.gc_safe_point)
 
     async def advance_txn_safe_point(self, target: int, deadline: float) -> GcState:
-        if target < self._pd.gc_states.txn_safe_point:
-            return await self.gc_state(deadline)
+        target, blocker = self._store.collector.limit(target, self.config.keyspace)
+        states = self._pd.gc_states
+        if target < states.txn_safe_point:
+            return GcState(states.txn_safe_point, states.gc_safe_point, blocker)
         moved = await self._ask_pd(self._pd.advance_txn_safe_point, target)
-        blocker = "" if moved.blocker is None else moved.blocker.service_id
+        if moved.blocker is not None:
+            blocker = moved.blocker.service_id
         return GcState(moved.new, self._pd.gc_states.gc_safe_point, blocker)
 
     async def advance_gc_safe_point(self, target: int, deadline: float) -> GcState:

@@ -294,8 +294,9 @@ class ClientConfig(kinds.Checked):
 
     gc_life_time: float | None = field(default=None, metadata=kinds.kind(kinds.seconds(1.0, 315_360_000.0)))
     """Seconds for which old versions stay readable. It applies to the garbage collections of `gc_interval`, where None
-    means 600. A barrier protects a longer life time from the collections of other clients. An embedded store also
-    remembers the value for its own collection, whose default is a day."""
+    means 600. With `gc_interval`, a barrier protects a longer life time from the collections of other clients. An
+    embedded store also remembers the value for its own collection, whose default is a day, and protects it from the
+    collections of other keyspaces."""
 
     forwarding: bool = field(default=False, metadata=kinds.kind(kinds.boolean))
     """Whether the client sends requests through another server if it cannot reach a server directly. If a store is

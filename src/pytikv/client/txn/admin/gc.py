@@ -98,10 +98,9 @@ async def collect_raw_garbage(
 async def _remember(backend: TxnBackend, life_time: float) -> None:
     """Give a call's life time to the collection of an embedded store, unless the client's option has set one."""
     set_life_time = backend.shared.get(SET_LIFE_TIME)
-    if set_life_time is not None and backend.config.gc_life_time is None:
-        # One `gc(0)` must not leave the store without any history from then on.
-        seconds = max(life_time, life_times.DEFAULT_LIFE_TIME_S)
-        await backend.rt.run_blocking(set_life_time, backend.config.keyspace, seconds)
+    # One `gc()` or `gc(0)` must not shorten the store's history from then on.
+    if set_life_time is not None and backend.config.gc_life_time is None and life_time > life_times.DEFAULT_LIFE_TIME_S:
+        await backend.rt.run_blocking(set_life_time, backend.config.keyspace, life_time)
 
 
 def _within(timeout: float | None) -> contextlib.AbstractContextManager[object]:
