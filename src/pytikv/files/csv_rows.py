@@ -24,7 +24,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple, TextIO
 
 from pytikv.errors import InvalidArgument
-from pytikv.files.stray_quotes import may_be_joined
+from pytikv.files.stray_quotes import has_bare_quote, may_be_joined, shows_purpose
 
 _CHUNK_LINES: Final = 256
 FILE_NULLS: Final = frozenset(("", "NULL", r"\N"))
@@ -61,7 +61,7 @@ class ShortRow(list[str]):
 
 
 class QuotedText(str):
-    """A cell that equals a null marker but was quoted, so that it is a string and not null."""
+    """A cell that equals a null marker or has only blanks, but was quoted, so that it is a string."""
 
     __slots__ = ()
 
@@ -71,8 +71,8 @@ Chunk = tuple[Sequence[int], Sequence[list[str]]]
 
 
 def is_blank(cell: object) -> bool:
-    """Return True if a cell is empty and not quoted."""
-    return type(cell) is str and not cell
+    """Return True if a cell is empty or has only blanks, and is not quoted."""
+    return type(cell) is str and not cell.strip()
 
 
 def with_bad_rows(
@@ -267,7 +267,7 @@ class CsvRecords:
         is_padded: Whether to strip spaces from the cells.
         nulls: The null markers. If quoted, these and the empty string are returned as `QuotedText`.
         is_pipe: Whether to yield each record before reading the next line, which may block.
-        trusts_quotes: Whether quotes always enclose a cell. If not, a record that they may have joined is a bad row.
+        trusts_quotes: Returns whether quotes always enclose a cell. If not, a record that they may have joined is bad.
     """
 
     lines: Iterator[str]
@@ -279,7 +279,7 @@ class CsvRecords:
     is_padded: bool = False
     nulls: frozenset[str] = frozenset()
     is_pipe: bool = False
-    trusts_quotes: bool = False
+    trusts_quotes: Callable[[], bool] = bool
     header: HeaderMatcher = dataclasses.field(default_factory=lambda: HeaderMatcher(()))
 
     def __post_init__(self) -> None:
@@ -353,7 +353,7 @@ class CsvRecords:
             yield BadRow(self.line, REORDERED_HEADER if self._order else REPEATED_HEADER)
         elif not (self.header.width if self._order else self.min_width) <= len(cells) <= width:
             yield BadRow(self.line, f"{len(cells)} fields, but the header has {width}")
-        elif len(lines) > 1 and not self.trusts_quotes and may_be_joined(cells, "".join(lines), self.delimiter):
+        elif len(lines) > 1 and self._has_stray_quotes(cells, lines):
             yield BadRow(self.line, f"lines {self.line - len(lines) + 1} to {self.line} {_JOINED}")
         else:
             cells = self._with_nulls(cells, lines)
@@ -366,13 +366,17 @@ class CsvRecords:
                 cells = [cells[at] for at in self._order]
             yield (self.line,), (cells,)
 
+    def _has_stray_quotes(self, cells: list[str], lines: Sequence[str]) -> bool:
+        written = _as_written(cells, lines, self.delimiter)
+        return may_be_joined(written, self.delimiter, self._told_apart) and not self.trusts_quotes()
+
     def _with_nulls(self, cells: list[str], lines: Sequence[str]) -> list[str]:
-        """Replace each quoted null marker by a `QuotedText`. The raw `lines` show which cells were quoted."""
-        if '"' not in lines[0] or self._told_apart.isdisjoint(cells):
+        """Turn quoted null markers and blanks into `QuotedText`. The raw `lines` show which cells were quoted."""
+        if '"' not in lines[0] or (self._told_apart.isdisjoint(cells) and not any(map(str.isspace, cells))):
             return cells
         found = _cell_pattern(self.delimiter).finditer("".join(lines))
         return [
-            QuotedText(cell) if cell in self._told_apart and match[1] is not None else cell
+            QuotedText(cell) if match[1] is not None and (cell in self._told_apart or cell.isspace()) else cell
             for cell, match in zip(cells, found, strict=False)
         ]
 
@@ -417,6 +421,32 @@ def _without_empty_end(cells: list[str], width: int) -> list[str]:
 def _cell_pattern(delimiter: str) -> re.Pattern[str]:
     end = re.escape(delimiter)
     return re.compile(rf'(?: *"([^"]*(?:""[^"]*)*)"|[^{end}\r\n]*)(?:{end}|\r?\n|\Z)')
+
+
+def _as_written(cells: Sequence[str], lines: Sequence[str], delimiter: str) -> list[str]:
+    """Return the `cells` of a record with the quotes that they have in its raw `lines`."""
+    found = _cell_pattern(delimiter).finditer("".join(lines).rstrip("\r\n"))
+    return [cell if match[1] is None else f'"{match[1]}"' for cell, match in zip(cells, found, strict=False)]
+
+
+def quotes_on_purpose(
+    lines: Iterable[str], delimiter: str, width: int, nulls: frozenset[str], *, has_quoted_header: bool
+) -> bool:
+    """Return True if the header or a record shows that the writer quotes on purpose, and no record shows otherwise."""
+    reader = _Reader(iter(lines), delimiter, by_backslash=False, skips_spaces=False)
+    is_shown = has_quoted_header
+    try:
+        for found in reader.records():
+            if '"' in reader.kept[0]:
+                written = _as_written(_without_empty_end(found, width), reader.kept, delimiter)
+                if has_bare_quote(written):
+                    return False
+                is_shown = is_shown or (len(written) == width and shows_purpose(written, delimiter, nulls | {""}))
+            reader.kept.clear()
+    except csv.Error as error:
+        # The sample of a stream may end within a cell.
+        return is_shown and str(error) == _END_OF_DATA
+    return is_shown
 
 
 def escapes_by_backslash(lines: Iterable[str], delimiter: str, width: int) -> bool:

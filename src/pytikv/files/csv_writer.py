@@ -98,12 +98,9 @@ class CsvWriter:
         if self._header.is_spelled_by(written):
             written = self._unlike_header(written)
         line = self.delimiter.join(written)
-        if ("\n" in line or "\r" in line) and may_be_joined(self._as_read(written), line, self.delimiter):
+        if ("\n" in line or "\r" in line) and may_be_joined(written, self.delimiter, self._nulls):
             line = self.delimiter.join(self._all_quoted(written))
         return line + "\n"
-
-    def _as_read(self, written: Sequence[str]) -> list[str]:
-        return [cell.strip('"') for cell in written]
 
     def _all_quoted(self, written: Sequence[str]) -> list[str]:
         return [cell if cell in self._nulls or cell.startswith('"') else _quoted(cell) for cell in written]

@@ -7,7 +7,8 @@ A value that already has apostrophes before a formula gets one more, so that a l
 
 In many countries, a spreadsheet splits a line at semicolons. It then ignores the quotes around a cell of a file with
 commas, so a formula can also begin inside a value, after a semicolon or a line break. Such a formula gets the mark `~'`
-by the same rule. An apostrophe alone would not do, because other files have texts such as `'+';'-'`.
+by the same rule. An apostrophe alone would not do, because other files have texts such as `'+';'-'`. Lines often begin
+with `-`, `+` or `@`, as in lists and phone numbers, so these are marked only if they call a function or a program.
 """
 
 from __future__ import annotations
@@ -21,12 +22,14 @@ from pytikv.files.csv_rows import BadRow, Chunk, Note, QuotedText
 _FORMULA: Final = re.compile(r"\s*[=+\-@]")
 _NUMBER: Final = re.compile(r"[+-](?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][+-]?[0-9]+)?")
 _MARK: Final = "~'"
-_SPLIT: Final = r"(?<=[;\r\n])"
 # The quotes of a value are doubled in the file, and a spreadsheet reads the first two as an empty quoted string.
-_INNER: Final = rf'(?!{_NUMBER.pattern}(?:[;\r\n]|\Z))(?:[^\S\r\n]|")*+[=+\-@]'
-_INNER_FORMULA: Final = re.compile(rf"{_SPLIT}(?={_INNER}).")
-_BEFORE_MARKS: Final = re.compile(rf"{_SPLIT}(?=(?:{_MARK})*+{_INNER})")
-_FIRST_MARK: Final = re.compile(rf"{_SPLIT}{_MARK}(?=(?:{_MARK})*+{_INNER})")
+_BLANKS: Final = r'(?:[^\S\r\n]|")*+'
+_PIECE: Final = rf"(?!{_NUMBER.pattern}(?:[;\r\n]|\Z)){_BLANKS}[=+\-@]"
+_LINE: Final = rf"{_BLANKS}(?:=|[+\-@][^;\r\n]*?(?:\w\(|\|))"
+_MARKS: Final = f"(?:{_MARK})*+"
+_INNER_FORMULA: Final = re.compile(rf"(?:(?<=;)(?={_PIECE})|(?<=[\r\n])(?={_LINE})).")
+_BEFORE_MARKS: Final = re.compile(rf"(?:(?<=;)(?={_MARKS}{_PIECE})|(?<=[\r\n])(?={_MARKS}{_LINE}))")
+_FIRST_MARK: Final = re.compile(_BEFORE_MARKS.pattern + _MARK)
 _TO_KEEP: Final = "to keep it, pass spreadsheet=False"
 
 
@@ -37,7 +40,12 @@ def is_formula(text: str) -> bool:
 
 def has_formula(text: str) -> bool:
     """Return True if `text` is a formula, or has one after a semicolon or a line break."""
-    return is_formula(text) or _INNER_FORMULA.search(text) is not None
+    return is_formula(text) or (_may_be_split(text) and _INNER_FORMULA.search(text) is not None)
+
+
+def _may_be_split(text: str) -> bool:
+    # This is many times faster than the patterns, which look behind each character.
+    return ";" in text or "\n" in text or "\r" in text
 
 
 def escape_formula(text: str) -> str:
@@ -48,7 +56,7 @@ def escape_formula(text: str) -> str:
     """
     if is_formula(text.lstrip("'")):
         text = "'" + text
-    return _BEFORE_MARKS.sub(_MARK, text)
+    return _BEFORE_MARKS.sub(_MARK, text) if _may_be_split(text) else text
 
 
 def hex_escape_formula(text: str) -> str:
@@ -87,7 +95,7 @@ def _unescape_formula(cell: str, nulls: frozenset[str]) -> str:
     is_null = type(cell) is str and cell in nulls
     if is_null:
         return cell
-    text = _FIRST_MARK.sub("", cell)
+    text = _FIRST_MARK.sub("", cell) if _MARK in cell else cell
     if text.startswith("'") and is_formula(text.lstrip("'")):
         text = text[1:]
     return QuotedText(text) if text in nulls else text

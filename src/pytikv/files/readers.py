@@ -13,6 +13,7 @@ from __future__ import annotations
 import contextlib
 import csv
 import dataclasses
+import functools
 import itertools
 import json
 import re
@@ -45,6 +46,7 @@ from pytikv.files.csv_rows import (
     escapes_by_backslash,
     first_lines,
     is_blank,
+    quotes_on_purpose,
     too_long,
     with_bad_rows,
 )
@@ -263,7 +265,7 @@ def read_csv(
         is_padded=head.is_padded,
         nulls=nulls,
         is_pipe=opened.again is None,
-        trusts_quotes=opened.trusts_quotes,
+        trusts_quotes=functools.cache(lambda: _trusts_quotes(opened, sample, head, nulls)),
         header=HeaderMatcher(head.names, head.quotes),
     )
     chunks = without_separator_lines(records.chunks(), "".join(sample[:1]))
@@ -305,11 +307,28 @@ def _head(
         raise InvalidArgument(f"the first lines cannot be read as CSV: {error}") from None
 
 
-def _escapes_by_backslash(opened: Source, sample: list[str], head: CsvLayout) -> bool:
+@contextlib.contextmanager
+def _evidence(opened: Source, sample: list[str], head: CsvLayout) -> Iterator[Iterable[str]]:
+    """Provide all lines below the header, wherever a load continues. Of a stream, provide only the sample."""
     if opened.again is None:
-        return escapes_by_backslash(sample[head.lines :], head.delimiter, len(head.names))
+        yield sample[head.lines :]
+        return
     with contextlib.closing(opened.again()) as other:
-        return escapes_by_backslash(itertools.islice(other.lines(), head.lines, None), head.delimiter, len(head.names))
+        yield itertools.islice(other.lines(), head.lines, None)
+
+
+def _escapes_by_backslash(opened: Source, sample: list[str], head: CsvLayout) -> bool:
+    with _evidence(opened, sample, head) as lines:
+        return escapes_by_backslash(lines, head.delimiter, len(head.names))
+
+
+def _trusts_quotes(opened: Source, sample: list[str], head: CsvLayout, nulls: frozenset[str]) -> bool:
+    """Return True if quotes always enclose a cell. This may take a pass over the file, so ask only in doubt."""
+    if opened.trusts_quotes or opened.may_escape_quotes:
+        return True
+    has_quoted_header = head.quotes >= 2 * sum(map(bool, head.names))
+    with _evidence(opened, sample, head) as lines:
+        return quotes_on_purpose(lines, head.delimiter, len(head.names), nulls, has_quoted_header=has_quoted_header)
 
 
 def _csv_rows(

@@ -7,22 +7,50 @@ In a file that was written without quoting, one value may begin with a quote, an
     3,tube,12"
 
 That is valid CSV for one record, whose last cell has three lines. So a reader refuses a record whose lines look like
-rows, unless it has further quotes, which show that its writer quotes on purpose. Our own writer adds such quotes.
+rows, unless this record or the rest of the file shows that the writer quotes on purpose. Our own writer shows it in
+the record.
+
+The functions take the cells of a record as they are written, with their quotes.
 """
 
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
 _LINE_END: Final = re.compile(r"\r\n|\r|\n")
 _DIGIT: Final = re.compile(r"\d")
 
 
-def may_be_joined(cells: Sequence[str], text: str, delimiter: str) -> bool:
-    """Return True if a record may be several rows that stray quotes have joined. `text` is the record as written."""
-    if text.count('"') != 2:
+def may_be_joined(written: Sequence[str], delimiter: str, nulls: Collection[str]) -> bool:
+    """Return True if a record, judged on its own, may be several rows that stray quotes have joined."""
+    cells = list(map(_content, written))
+    if not any(_has_rows(cells, at, delimiter) for at in range(len(cells))):
         return False
-    return any(_has_rows(cells, at, delimiter) for at in range(len(cells)))
+    return has_bare_quote(written) or not shows_purpose(written, delimiter, nulls)
+
+
+def has_bare_quote(written: Sequence[str]) -> bool:
+    """Return True if a cell has a quote but is not enclosed in quotes. A writer of CSV never does that."""
+    return any('"' in cell and not cell.startswith('"') for cell in written)
+
+
+def shows_purpose(written: Sequence[str], delimiter: str, nulls: Collection[str]) -> bool:
+    """Return True if a record encloses all its values in quotes, or one that needs them and is not like rows.
+
+    One needless pair of quotes shows nothing, because it may be a part of the value, as in the title `"Heroes"`.
+    """
+    cells = list(map(_content, written))
+    enclosed = [at for at, cell in enumerate(written) if cell.startswith('"')]
+    if len(enclosed) > 1 and len(enclosed) == sum(cell not in nulls for cell in written):
+        return True
+    if any('"' in cells[at] for at in enclosed):
+        return True
+    needing_quotes = [at for at in enclosed if delimiter in cells[at] or _LINE_END.search(cells[at])]
+    return not all(_has_rows(cells, at, delimiter) for at in needing_quotes)
+
+
+def _content(written: str) -> str:
+    return written[1:-1] if written.startswith('"') else written
 
 
 def _has_rows(cells: Sequence[str], at: int, delimiter: str) -> bool:

@@ -446,3 +446,9 @@ def test_the_statement_of_a_bank_gives_its_entries(tmp_path_factory, kind, entri
     with pytikv.connect("embedded://:memory:") as db:
         rows, _ = loaded(db, TABLES[kind], path, "\n".join(lines) + "\n", date_format=DAYS[day_format])
     assert [(row.amount, row.ordered, row.updated) for row in rows] == expected
+
+
+@pytest.mark.parametrize("kind", TABLES)
+def test_quoted_blanks_are_a_text_or_an_empty_number(db, tmp_path, kind):
+    [row], _ = loaded(db, TABLES[kind], tmp_path / "x.csv", 'id,name,amount\n1,"  ","  "\n')
+    assert (row.name, row.amount) == ("  ", None)

@@ -274,6 +274,52 @@ def test_an_amount_whose_point_may_separate_thousands_needs_the_option(db, saved
     assert plots.get(db, "a").price == 1250
 
 
+def test_such_an_amount_needs_the_option_also_on_standard_input_and_below_a_null(db, saved, monkeypatch):
+    text = "code,price\na,€950\nb,€1.250\n"
+    with pytest.raises((InvalidArgument, IncompleteWrite), match="decimal='comma'"):
+        load(db, plots, pipe(monkeypatch, text), format="csv")
+    with pytest.raises(InvalidArgument, match="decimal='comma'"):
+        load(db, plots, saved(text.replace("€950", "-999")), null="-999")
+    assert plots.get(db, "b") is None
+    load(db, plots, pipe(monkeypatch, "code,price\na,$9.50\nb,$1.250\n"), format="csv")
+    assert plots.get(db, "b").price == 1.25
+
+
+@pytest.mark.parametrize(
+    ("text", "options"),
+    [
+        ("code,price\nb,¥500\n", {}),
+        ("code,price\nb,¥500\n", {"decimal": "point", "date_format": "DD.MM.YYYY", "escapes": "none"}),
+        ("code;price\nb;7,50 €\n", {}),
+    ],
+)
+def test_a_folder_with_two_currencies_stops_before_the_first_write(db, saved, tmp_path, text, options):
+    saved("code,price\na,$5.00\n", "in/a.csv")
+    saved(text, "in/b.csv")
+    with pytest.raises(InvalidArgument, match=r"'price' has different currency signs in a\.csv and b\.csv"):
+        load(db, plots, tmp_path / "in", **options)
+    assert rows_of(db, plots) == []
+    saved(text.replace("¥", "$").replace("€", "$"), "in/b.csv")
+    assert load(db, plots, tmp_path / "in", **options).rows == 2
+
+
+@pytest.mark.parametrize("amount", ["1.5M$", "20 K€", "300 T€", "K€ 20", "M$1.5", "2 MM$", "3 MUS$"])
+def test_a_scale_is_no_part_of_a_currency_sign(db, saved, amount):
+    assert len(stopped_load(db, plots, saved(f"code,price\na,{amount}\n")).errors) == 1
+
+
+@pytest.mark.parametrize("amount", ["US$5", "R$ 5", "HK$5", "MX$5", "CN¥5", "5 US$", "5 €"])
+def test_a_country_may_be_a_part_of_a_currency_sign(db, saved, amount):
+    load(db, plots, saved(f"code,price\na,{amount}\n"))
+    assert plots.get(db, "a").price == 5
+
+
+def test_a_key_of_blanks_is_empty_unless_it_is_quoted(db, saved):
+    report = load(db, plots, saved('code,area,price\n" ","  ",5\n  ,   ,5\n'), max_errors=1)
+    assert [line for line, _ in report.errors] == [3]
+    assert [(row.code, row.price) for row in rows_of(db, plots)] == [(" ", 5)]
+
+
 def test_the_time_zone_leaves_a_day_alone(db):
     cls = pydantic.create_model("Plan", id=(int, ...), days=(list[pydantic.AwareDatetime | date], ...))
     load(db, table := Table("plan", cls, key="id"), [{"id": 1, "days": ["2026-01-01"]}], time_zone="+01:00")
@@ -433,7 +479,7 @@ def test_the_time_zone_reaches_all_times_that_may_have_one(db, saved, kind, sour
     assert (trip.times, trip.stops["a"].at, trip.stops["a"].local) == ([zoned, naive.replace(tzinfo=UTC)], zoned, naive)
 
 
-PIECES = st.sampled_from([*"'=+-@ 1a\";,\t\n", "~'", ";=", "\n-", "\r\n"])
+PIECES = st.sampled_from([*"'=+-@ 1a\";,\t\n", "~'", ";=", "\n-", "a(", "|", "\r\n"])
 TEXTS = st.lists(PIECES, max_size=6).map("".join) | st.sampled_from(["text", "other", "Text", "NULL"])
 
 
@@ -507,3 +553,11 @@ def test_a_progress_file_without_a_digest_needs_an_unchanged_file(db, saved, tmp
     stop()
     with pytest.raises(InvalidArgument, match=r"may have changed.*delete the progress file"):
         load(db, plots, saved("code,area\na,1\nb,2\n"), checkpoint=state)
+
+
+def test_an_export_marks_the_lines_of_a_text_that_call_something_but_no_list(db, tmp_path):
+    notes = Table("memo", dataclasses.make_dataclass("Memo", [("id", int), ("text", str)]), key="id")
+    harmless, calls = "Steps:\n- open (soon)\n+49 30 1234\n@ann", ["=A1", "-1+SUM(A1)", "@SUM(A1)", "+cmd|x"]
+    notes.put(db, notes.cls(1, "\n".join([harmless, *calls])))
+    export(db, notes, tmp_path / "out.csv")
+    assert (tmp_path / "out.csv").read_text() == 'id,text\n1,"' + "\n~'".join([harmless, *calls]) + '"\n'

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import csv
 import dataclasses
+import io
+import sys
 
 import pytest
 
@@ -47,6 +50,11 @@ def test_two_stray_quotes_are_refused_with_their_lines(tmp_path, mark, end, colu
         ('1,"Best,5\n\n2,short\n3,short\n4,12",6\n', "2 to 6"),
         ('1,"Best, of,5\n2,Title,5\n3,12",6\n', "2 to 4"),
         ('1,"Best,5,,\n2,12",6,,\n', "2 to 3"),
+        ('1,2" pipe,"wide\n2,hose,long\n3,tube,12"\n', "2 to 4"),
+        ('1,"Big pipe,5\n2,hose,long\n3,tube 12",3"\n', "2 to 4"),
+        ('1,"Heroes","wide\n2,hose,long\n3,tube,12"\n', "2 to 4"),
+        ('0,"Heroes",5\n1,"Best,5\n2,12",6\n', "3 to 4"),
+        ('0,"Yes, we do",5\n1,"Best,5\n2,12",6\n3,Single 7",1\n', "3 to 4"),
     ],
 )
 def test_the_swallowed_rows_need_not_be_regular(tmp_path, rows, lines):
@@ -83,3 +91,41 @@ def test_an_export_of_lines_that_look_like_rows_loads_back(db, tmp_path):
     export(db, items, tmp_path / "items.csv")
     load(db, copies, tmp_path / "items.csv")
     assert copies.select().all(db) == items.select().all(db)
+
+
+@dataclasses.dataclass
+class Person:
+    id: str
+    address: str
+
+
+people = Table("person", Person, key="id")
+ANN = ("ann", "1 Main St\nSpringfield, IL")
+
+
+def as_csv(rows, **options):
+    csv.writer(text := io.StringIO(), **options).writerows([("id", "address"), *rows])
+    return text.getvalue().encode()
+
+
+@pytest.mark.parametrize("is_piped", [False, True])
+@pytest.mark.parametrize("order", [1, -1])
+@pytest.mark.parametrize("address", ['The "Oaks"', "Leeds, UK", "two\nlines"])
+def test_another_row_may_show_that_the_writer_quotes_on_purpose(db, tmp_path, monkeypatch, address, order, is_piped):
+    (path := tmp_path / "people.csv").write_bytes(as_csv([("al", address), ANN][::order]))
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(path.read_bytes())))
+    load(db, people, "-" if is_piped else path, format="csv")
+    assert people.select().all(db) == [Person("al", address), Person(*ANN)]
+
+
+def test_a_quoted_header_shows_that_the_writer_quotes_on_purpose(tmp_path):
+    assert refusals_of(tmp_path, '"id","title","stock"\n1,"Best of,5\n2,Single 12",6\n') == []
+
+
+def test_a_load_that_continues_knows_the_quotes_of_the_rows_that_it_skips(db, tmp_path):
+    rows = [("al", "Leeds, UK"), *((f"p{number}", "here") for number in range(900)), ("", "nobody"), ANN]
+    (path := tmp_path / "people.csv").write_bytes(as_csv(rows))
+    with pytest.raises(IncompleteWrite, match="key is empty"):
+        load(db, people, path, checkpoint=tmp_path / "state")
+    load(db, people, path, checkpoint=tmp_path / "state", max_errors=1)
+    assert people.get(db, "ann") == Person(*ANN)

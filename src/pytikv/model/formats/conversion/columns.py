@@ -211,7 +211,8 @@ class EmptyKeyFinder(NamedTuple):
         at = key[0].at
         # This is a quick test for the usual case. A typed cell may be an unhashable list, and then each row is checked.
         with contextlib.suppress(TypeError):
-            if {None, "", *self.nulls}.isdisjoint([cells[at] for cells in rows]):
+            firsts = [cells[at] for cells in rows]
+            if {None, "", *self.nulls}.isdisjoint(firsts) and not any(map(str.isspace, map(str, firsts))):
                 return found
         return (self._marked(key, cells, row) for cells, row in zip(rows, found, strict=True))
 

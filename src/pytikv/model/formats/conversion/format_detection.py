@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv.files.csv_rows import BadRow, Note
-from pytikv.model.formats.conversion.amounts import split_currency
+from pytikv.model.formats.conversion.amounts import has_currency, split_currency
 from pytikv.model.formats.conversion.columns import AmbiguousColumn, Chunks
 from pytikv.model.formats.conversion.notations import (
     UNKNOWN_FORMAT,
@@ -26,7 +26,6 @@ from pytikv.model.records.classes import Records
 from pytikv.observe.redaction import with_values
 
 _DAY_OR_MONTH_FIRST: Final = re.compile(r"\n\s*\d\d?[./-]")
-_DIGIT: Final = re.compile(r"\d")
 _THREE_DIGITS: Final = re.compile(r"\.[^\n]{3}\n")
 _TWO_POINTS: Final = re.compile(r"\.[^.\n]*\.")
 
@@ -41,9 +40,7 @@ class ColumnDetector:
         self.has_dates = has_dates
         self.pointed = ""
         """An example such as `1.250`, or "". Its point counts as a decimal mark unless other values suggest a comma."""
-        self.currency = ""
-        """The currency sign of the column's first amount, or ""."""
-        self._has_number = False
+        self._is_money = False
 
     def look(self, texts: Sequence[str]) -> None:
         """Record which formats are consistent with some more values of the column."""
@@ -52,9 +49,8 @@ class ColumnDetector:
             if _DAY_OR_MONTH_FIRST.search(joined):
                 self._observe_each(texts, orders_of)
             return
-        if not self._has_number and (first := next(filter(_DIGIT.search, texts), None)):
-            self._has_number, self.currency = True, split_currency(first)[0]
-        if self.currency:
+        if has_currency(joined):
+            self._is_money = True
             texts = [split_currency(text)[1] for text in texts]
         # Once the point is known to be the decimal mark, only values that might contradict that need a closer look.
         if "." not in self._examples or "," in joined or _THREE_DIGITS.search(joined) or _TWO_POINTS.search(joined):
@@ -64,7 +60,7 @@ class ColumnDetector:
         for text in texts:
             found = set(readings(text))
             # The point of `1.250` is a decimal mark by default, but not in money, which seldom has three places.
-            if len(found) > 1 and not self._ambiguous and (self.has_dates or "," in text or self.currency):
+            if len(found) > 1 and not self._ambiguous and (self.has_dates or "," in text or self._is_money):
                 self._ambiguous = text.strip()
             if len(found) > 1 and not self.has_dates and "." in text:
                 self.pointed = self.pointed or text.strip()
@@ -82,7 +78,9 @@ class ColumnDetector:
         return bool(self._ambiguous) and not self._examples
 
     def check_stream(self) -> None:
-        """Raise AmbiguousColumn if a stream has both a value such as `1.250` and a value with a decimal comma."""
+        """Raise AmbiguousColumn if a stream has `1.250` beside a decimal comma, or `€1.250` before any mark."""
+        if self.pointed and self.is_ambiguous and self._is_money:
+            raise AmbiguousColumn(f"column {self.name!r} contains {self.pointed!r}, which is ambiguous: {WHICH_MARK}")
         if self.pointed and "," in self._examples:
             comma = self._examples[","]
             raise AmbiguousColumn(f"column {self.name!r} contains {self.pointed!r} and {comma!r}: {WHICH_MARK}")
@@ -224,8 +222,7 @@ class FormatDetector:
 def refuse_disagreement(files: Mapping[str, FormatDetector]) -> None:
     """Raise AmbiguousColumn if some files of a folder, given by name, cast doubt on the way that others are read.
 
-    Each file is read in its own format. But the default for `1.250` is not safe beside a file with decimal commas, and
-    amounts in different currencies could not be told apart in the table.
+    Each file is read in its own format. But the default for `1.250` is not safe beside a file with decimal commas.
     """
     comma = next((name for name, file in files.items() if file.showing(",")), None)
     doubtful = [(column.name, name) for name, file in files.items() for column in file.undecided()]
@@ -234,13 +231,17 @@ def refuse_disagreement(files: Mapping[str, FormatDetector]) -> None:
         cause = f"its points may separate thousands, because {comma} has a decimal comma"
         names = [name for other, name in doubtful if other == column]
         raise disagreement_error(column, names, cause, "pass decimal='comma'")
-    first_with_currency: dict[str, tuple[str, str]] = {}
-    for name, file in files.items():
-        for one in filter(lambda one: one.currency, file.columns):
-            first, currency = first_with_currency.setdefault(one.name, (name, one.currency))
-            if currency != one.currency:
+
+
+def refuse_mixed_currencies(files: Mapping[str, Mapping[str, str]]) -> None:
+    """Raise AmbiguousColumn if a column has different currency signs in `files`, which maps names to their signs."""
+    first_with_sign: dict[str, tuple[str, str]] = {}
+    for name, signs in files.items():
+        for column in filter(signs.get, signs):
+            first, sign = first_with_sign.setdefault(column, (name, signs[column]))
+            if sign != signs[column]:
                 raise AmbiguousColumn(
-                    f"column {one.name!r} has different currency signs in {first} and {name}: load them separately"
+                    f"column {column!r} has different currency signs in {first} and {name}: load them separately"
                 )
 
 

@@ -19,17 +19,25 @@ from pytikv.files.dialects import Dialect, advice_for, choose_dialect, common_di
 from pytikv.files.dump_evidence import DumpEvidence, scan_for_evidence
 from pytikv.files.opening import Source, open_source
 from pytikv.files.readers import read_objects
+from pytikv.model.formats.conversion.amounts import noting_currencies
 from pytikv.model.formats.conversion.columns import Chunks
 from pytikv.model.formats.conversion.format_detection import (
     FormatDetector,
     ambiguous_point_note,
     disagreement_error,
     refuse_disagreement,
+    refuse_mixed_currencies,
 )
 from pytikv.model.formats.conversion.json_objects import ObjectReader
 from pytikv.model.formats.conversion.record_converter import AS_JSON, RecordConverter
 from pytikv.model.formats.sources.folders import partitions_above
-from pytikv.model.formats.sources.row_source import FileOptions, checked_format, csv_chunks, has_semicolons
+from pytikv.model.formats.sources.row_source import (
+    FileOptions,
+    checked_format,
+    csv_chunks,
+    has_semicolons,
+    number_columns,
+)
 
 _NUMBER_OR_DAY: Final = re.compile(r'"[\s(+-]*(?:[\d\s\']*[.,]\d|\d\d?[/-])')
 """Matches a JSON string that may be a formatted number or date. Objects without one are not worth parsing."""
@@ -49,6 +57,8 @@ class Columns(NamedTuple):
     name: str
     delimiter: str
     forms: FormatDetector
+    signs: dict[str, str]
+    """The currency sign, or "", of each number column."""
 
 
 class FolderPrescan:
@@ -67,7 +77,8 @@ class FolderPrescan:
         self.facts: dict[str, dict[str, Any]] = {name: {} for name in names}
         self._given = reading.given
         self._note = note
-        self._needs_forms = bool(FormatDetector(converter.records, converter.fields, converter.given).columns)
+        detector = FormatDetector(converter.records, converter.fields, converter.given)
+        self._needs_forms = bool(detector.columns or number_columns(converter, converter.fields))
         self._dialects: dict[str, Dialect | None] = {}
         self.comparisons: list[DialectComparison] = []
 
@@ -103,7 +114,9 @@ class FolderPrescan:
         """Choose the value formats of each file from the results of `format_scans`."""
         by_delimiter: dict[str, dict[str, FormatDetector]] = {}
         assumed_points: dict[str, str] = {}
-        for name, delimiter, forms in filter(None, found):
+        files = list(filter(None, found))
+        refuse_mixed_currencies({file.name: file.signs for file in files})
+        for name, delimiter, forms, _ in files:
             with _naming(name):
                 self.facts[name]["forms"] = forms.to_json(forms.decided())
             by_delimiter.setdefault(delimiter, {})[name] = forms
@@ -144,24 +157,42 @@ def scan_file(
         format = checked_format(path, reading, _ignore)
         if format not in (("csv",) if look.is_for_dialect else ("csv", "dump", "jsonl")):
             return None
-        with contextlib.closing(open_source(path, reading.encoding)) as source:
+        # If the options settle the dialect, the file need not be searched for escapes.
+        may_escape_quotes = False if reading.given.is_complete else None
+        with contextlib.closing(open_source(path, reading.encoding, may_escape_quotes=may_escape_quotes)) as source:
             if look.is_for_dialect:
                 return scan_for_evidence(source, reading.delimiter, look.name)
             if format == "jsonl":
-                return Columns(look.name, "", _forms_in(converter, converter.fields, _json_chunks(converter, source)))
+                return _scanned(look.name, "", converter, converter.fields, _json_chunks(converter, source))
             plain = converted(source, look.dialect, reading.given)
             head, chunks = csv_chunks(converter, plain, reading, _ignore, partitions_above(path))
-            forms = _forms_in(converter, head.columns, chunks, semicolons=has_semicolons(plain, head))
-            return Columns(look.name, head.delimiter, forms)
+            semicolons = has_semicolons(plain, head)
+            if plain.null is not None:
+                converter = RecordConverter(converter.records, null=plain.null, form=converter.given)
+            return _scanned(look.name, head.delimiter, converter, head.columns, chunks, semicolons=semicolons)
     return None
 
 
-def _forms_in(
-    converter: RecordConverter[Any], columns: Sequence[str], chunks: Chunks, *, semicolons: bool = False
-) -> FormatDetector:
+def _scanned(
+    name: str,
+    delimiter: str,
+    converter: RecordConverter[Any],
+    columns: Sequence[str],
+    chunks: Chunks,
+    *,
+    semicolons: bool = False,
+) -> Columns:
+    """Detect the formats and currency signs of a file. If the formats are given, stop at the first amounts."""
     forms = FormatDetector(converter.records, columns, converter.given, has_semicolons=semicolons)
+    # JSON takes no currency signs.
+    numbers = number_columns(converter, columns) if delimiter else {}
+    signs: dict[str, str] = {}
+    chunks = noting_currencies(chunks, numbers, converter.nulls, signs)
     forms.look(chunks)
-    return forms
+    for _ in chunks if numbers else ():
+        if len(signs) == len(numbers):
+            break
+    return Columns(name, delimiter, forms, signs)
 
 
 def _ignore(note: str) -> None:
