@@ -109,10 +109,6 @@ class Condition:
         """Return the paths of a leaf whose values matter, apart from being None."""
         return []
 
-    def depends_on_rounding(self, model: Model) -> bool:
-        """Return True if a leaf would judge some row differently if its constants were not rounded to 32 bits."""
-        return False
-
 
 @dataclasses.dataclass
 class Test(Condition):
@@ -158,13 +154,6 @@ class Test(Condition):
 
     def compared_paths(self) -> list[Path]:
         return [self.path] if any(one.value is not None for one in self.operands) else []
-
-    def depends_on_rounding(self, model: Model) -> bool:
-        if self.operand_type.name != "float":
-            return False
-        given, rounded = [one.value for one in self.operands], self._values(model)
-        held = [[one] if self.path.type.name == "list" else one for one in rounded if one is not None]
-        return any(self.accepts(value, *given) != self.accepts(value, *rounded) for value in held)
 
 
 def _has_plain_document(type_: Type, value: Any) -> bool:

@@ -233,8 +233,6 @@ class Model:
             is_in_wrapper = any(path.is_in_wrapper for path in leaf.compared_paths())
             if is_in_wrapper or any(one.is_time or one.is_wrapped for one in compared):
                 self.refuse_by_limit("rules on well-known types")
-            if leaf.depends_on_rounding(self):
-                self.refuse_by_limit("rules on 32-bit floats")
         for part in rule.parts if isinstance(rule, Index) else ():
             part.validate(self)
             type_ = part.type.item if rule.is_each else part.type

@@ -6,7 +6,7 @@ from decimal import Decimal
 import pytest
 from google.protobuf import timestamp_pb2
 
-from pytikv.model import CheckViolation, Count, Desc, Max, RowError, SchemaError, Sum, Table, columns
+from pytikv.model import CheckViolation, Count, Desc, Max, RowError, Sum, Table, columns
 from tests.support.messages import message
 
 Row = message(
@@ -76,12 +76,8 @@ def test_a_float_of_32_bits_equals_the_number_that_was_written(filled):
         assert found(filled, condition | (c.name == "no index finds this")) == ids
 
 
-def test_a_check_needs_its_limit_as_the_field_rounds_it(db):
-    with pytest.raises(SchemaError, match=r"write c.stars <= 0.10000000149011612"):
-        Table("limited_message", Row, key="id", checks={"tenth": columns(Row).stars <= 0.1}).put(
-            db, Row(id=1, stars=0.1)
-        )
-    limited = Table("limited_message", Row, key="id", checks={"tenth": columns(Row).stars <= 0.10000000149011612})
+def test_a_check_rounds_its_limit_as_the_field_does(db):
+    limited = Table("limited_message", Row, key="id", checks={"tenth": columns(Row).stars <= 0.1})
     limited.put(db, Row(id=1, stars=0.1))
     with pytest.raises(CheckViolation):
         limited.put(db, Row(id=1, stars=0.11))

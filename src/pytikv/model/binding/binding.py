@@ -15,6 +15,7 @@ from pytikv.client.txn.for_tables.access import Reader, backend_of
 from pytikv.errors import TransactionAborted
 from pytikv.model.binding.codec import records_within
 from pytikv.model.binding.constraints import Constraints
+from pytikv.model.binding.divergent_rules import with_stored_constants
 from pytikv.model.binding.encoders import indexed_fields
 from pytikv.model.binding.recoding import recoder_of
 from pytikv.model.binding.rows import BoundRows
@@ -88,8 +89,10 @@ def _compared(
     coded |= {name: f"~{name}" for name in unstored_indexes}
     others = {name: index for name, index in table.indexes.items() if name not in coded}
     own = declared_schema(dataclasses.replace(table, indexes=others), records, options)
+    own = with_stored_constants(own, schema)
     view = fit(own, schema)
-    return own.replace(indexes=table.indexes), view._replace(indexes={**view.indexes, **coded})
+    indexes = {name: own.indexes.get(name, index) for name, index in table.indexes.items()}
+    return own.replace(indexes=indexes), view._replace(indexes={**view.indexes, **coded})
 
 
 def _contradiction(declared: StoredSchema, stored: StoredSchema, view: Fit) -> Contradiction | None:

@@ -28,6 +28,7 @@ from pytikv.model.binding.hooks import (
 from pytikv.model.binding.messages import MessageCodec, group_check, message_hooks, wider_fields
 from pytikv.model.binding.validators import ValidatorCheck
 from pytikv.model.errors import RowError, SchemaError
+from pytikv.model.queries.language.rules import divergent_index_error
 from pytikv.model.records.classes import Records
 from pytikv.model.rows.bindings import Bindings
 from pytikv.model.rows.by_key import Rows
@@ -198,6 +199,9 @@ class BoundDeclaration(Declaration):
         self.digest = digest_of(schema)
         self._encoder = encoder
         self._index_names = fit.indexes
+        errors = {name: divergent_index_error(one, self.records) for name, one in self.schema.indexes.items()}
+        self.divergent = {name: str(error) for name, error in errors.items() if error}
+        """Why no query may use each divergent index. The planner knows only the declared, rounded constants."""
         self._fields = {own: schema.fields[name] for own, name in fit.names.items()}
         self.first_names = {
             own.name: stored.stored_name
@@ -253,11 +257,12 @@ class BoundDeclaration(Declaration):
         kept = {name: index for name, index in layout.schema.indexes.items() if name in live or name in unchecked}
         if len(kept) < len(layout.schema.indexes):
             layout = type(layout)(dataclasses.replace(layout.schema, indexes=kept), decoder.records, decoder.codec)
+        usable = {own: row.since.get(name, 0) for own, name in self._index_names.items() if name in ready}
         return WritePlan(
             layout=layout,
             live=frozenset(live),
             ready=ready,
-            usable={own: row.since.get(name, 0) for own, name in self._index_names.items() if name in ready},
+            usable={own: since for own, since in usable.items() if own not in self.divergent},
             unsettled=frozenset(unique.keys() & kept.keys()) - ready,
             unique_since=row.complete_since(unique.keys() & ready),
             blocked=dict.fromkeys(stray, "the schema lacks it"),
@@ -360,8 +365,11 @@ class BoundCatalog(Catalog):
     def __init__(self, declaration: BoundDeclaration) -> None:
         super().__init__(declaration, lambda _: _BoundRules(declaration))
         self.identity += declaration.digest
+        self._divergent = declaration.divergent
 
     def _not_ready(self, row: CatalogRow, index: str, status: IndexStatus) -> SchemaError:
+        if index in self._divergent:
+            return SchemaError(self._divergent[index])
         if row.is_automatic:
             return super()._not_ready(row, index, status)
         state = self.declaration.state(row, index)

@@ -1,7 +1,7 @@
 """Indexes and checks that mean something else than the same text in a query, such as one that compares a wrapper.
 
 `python -m tests.model.binding.messages.test_divergent_rules` wrote the samples `divergent_*` with version 0.7.0. Do not
-renew them. Each one comes from the function `write_NAME`.
+renew them. Each one comes from the function `write_NAME`. Version 0.6.1 wrote `unrounded_without_schema`.
 """
 
 import contextlib
@@ -57,6 +57,7 @@ DIVERGENT = {
     "messages": lambda c: c.home == c.work,
     "map": lambda c: c.notes["a"].lower() == "x",
 }
+UNROUNDED = ("float", "floats")
 SOUND = {
     "value": lambda c: c.coupon.value == "SPRING",
     "unset": lambda c: c.coupon == None,  # noqa: E711
@@ -124,6 +125,22 @@ def write_divergent_cursors(db):
             table.select(PAGED[name](table.c)).backfill(db, interrupt, name=name, batch=1, jobs=1)
 
 
+def rated():
+    """A declaration whose rules are divergent only if their constants are not rounded."""
+    good = Index("code", where=(c.stars >= 4.7) & (c.used == 0), name="good")
+    return Table("sale", Row, key="id", index=[good], checks={"few": c.stars <= 4.9})
+
+
+def write_unrounded_migrated(db):
+    Migrations("migrations").make([rated()], "initial")
+    Migrations("migrations").apply(db)
+    rated().put_many(db, rows())
+
+
+def write_unrounded_without_schema(db):
+    rated().put_many(db, rows())
+
+
 @pytest.fixture(params=["automatic", "migrated"])
 def old(request, tmp_path):
     with opened(SAMPLES / f"divergent_{request.param}.json", tmp_path) as db:
@@ -176,7 +193,9 @@ def test_no_query_uses_a_divergent_index(old, name, expected):
         query = table.select(DIVERGENT[name](source), used=0).allow_scan()
         assert ids(query, old) == expected
         assert query.count(old) == len(expected)
-        with pytest.raises(RowError, match=f"cannot use the index '{name}' until a migration replaces it"):
+        # Only the stored schema shows that a constant is not rounded.
+        error = SchemaError if name in UNROUNDED else RowError
+        with pytest.raises(error, match=f"cannot use the index '{name}' until a migration replaces it"):
             query.using(name).all(old)
 
 
@@ -223,9 +242,9 @@ def test_make_names_the_rules_and_a_migration_replaces_them_after_the_rows_are_r
     migrations.apply(old)
     migrations.finish(old)
     caplog.clear()
-    assert migrations.make([table], "nothing") is None
+    migrations.make([table], "rounded")
     named = {record.getMessage().split("'")[3] for record in caplog.records}
-    assert named == {*DIVERGENT, *CHECKS, "times", "note", "code"}
+    assert named == {*DIVERGENT, *CHECKS, "times", "note", "code"} - {*UNROUNDED, "few"}
 
     caplog.clear()
     migrations.make([corrected()], "rules")
@@ -277,9 +296,73 @@ def test_cursors_and_jobs_go_on_unless_rounding_changes_their_rows(tmp_path):
             query.backfill(db, lambda row: None, name="changed")
 
 
+# --- constants of float fields ----------------------------------------------------------------------------------------
+
+
+def good_ones(table):
+    return table.select(c.stars >= 4.7, used=0).using("good")
+
+
+@pytest.mark.parametrize("start", ["first write", "new index", "migration"])
+def test_a_new_rule_rounds_its_constants(db, tmp_path, start):
+    table = rated()
+    if start == "migration":
+        Migrations(tmp_path).make([table], "initial")
+        Migrations(tmp_path).apply(db)
+    elif start == "new index":
+        Table("sale", Row, key="id", checks={"few": c.stars <= 4.9}).put_many(db, rows())
+        table.build_index(db, "good")
+    else:
+        assert ids(good_ones(table), db) == []
+    table.put_many(db, [Row(id=5, stars=4.9), *rows()])
+    with pytest.raises(CheckViolation, match="few"):
+        table.put(db, Row(id=6, stars=4.9001))
+    assert ids(good_ones(table), db) == [1, 2, 4, 5]
+    assert table.check(db).problems == []
+
+
+def test_make_rounds_the_stored_constants_of_an_unchanged_declaration(tmp_path):
+    with opened(SAMPLES / "unrounded_migrated.json", tmp_path) as db:
+        migrations, table = Migrations("migrations"), rated()
+        with pytest.raises(CheckViolation, match="few"):
+            table.put(db, Row(id=5, stars=4.9))
+        with pytest.raises(SchemaError, match="cannot use the index 'good'"):
+            good_ones(table).all(db)
+        migrations.make([table], "rounded")
+        migrations.apply(db)
+        migrations.finish(db)
+        table.put(db, Row(id=5, stars=4.9))
+        assert ids(good_ones(table), db) == [1, 2, 4, 5]
+        assert migrations.make([table], "nothing") is None
+
+
+def test_a_new_database_gets_the_unrounded_constants_of_an_old_migration(db, tmp_path):
+    with opened(SAMPLES / "unrounded_migrated.json", tmp_path):
+        migrations, table = Migrations("migrations"), rated()
+    migrations.apply(db)
+    table.put_many(db, rows())
+    with pytest.raises(CheckViolation, match="few"):
+        table.put(db, Row(id=5, stars=4.9))
+    with pytest.raises(SchemaError, match="cannot use the index 'good'"):
+        good_ones(table).all(db)
+
+
+def test_a_table_without_a_schema_keeps_the_unrounded_constants_of_its_index(tmp_path):
+    with opened(SAMPLES / "unrounded_without_schema.json", tmp_path) as db:
+        table = rated()
+        stored = entries(db, table)
+        assert ids(table.select(c.stars >= 4.7, code="a", used=0).allow_scan(), db) == [1, 2]
+        table.put_many(db, rows())
+        assert entries(db, table) == stored
+        assert table.check(db).problems == []
+        assert ids(table.select(c.stars >= 4.7, code="a", used=0).allow_scan(), db) == [1, 2]
+        with pytest.raises(SchemaError, match="cannot use the index 'good'"):
+            good_ones(table).all(db)
+
+
 # --- new rules --------------------------------------------------------------------------------------------------------
 
-NEW = {f"check {name}": {"checks": {"rule": rule(c)}} for name, rule in DIVERGENT.items()}
+NEW = {f"check {name}": {"checks": {"rule": rule(c)}} for name, rule in DIVERGENT.items() if name not in UNROUNDED}
 NEW |= {
     "where": {"index": [Index("code", where=c.coupon == "SPRING", name="rule")]},
     "each": {"index": [Index("times", each="times", name="rule")]},
@@ -317,8 +400,6 @@ def test_an_automatic_schema_gains_no_divergent_index(db):
 )
 def test_a_migration_adds_no_divergent_rule(releases, steps):
     table = releases.deploy(releases.table("float stars = 2"))
-    with pytest.raises(SchemaError, match=r"write c.stars <= 4.900000095367432"):
-        releases.make(releases.table("float stars = 2", lambda c: {"checks": {"rule": c.stars <= 4.9}}))
     releases.write(steps)
     with pytest.raises(SchemaError, match=REFUSAL):
         releases.migrations.apply(releases.db)

@@ -15,7 +15,7 @@ from pytikv.codec.tuples import prefix_range
 from pytikv.model.binding.automatic import additions, legacy
 from pytikv.model.binding.automatic.legacy import LegacyMetadata
 from pytikv.model.binding.binding import bound, rows_of
-from pytikv.model.binding.divergent_rules import refuse_divergent
+from pytikv.model.binding.divergent_rules import refuse_divergent, with_stored_constants
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.framing import codec_of
 from pytikv.model.references.relations import Relations
@@ -89,6 +89,7 @@ class FirstUse:
         self._declaration.refuse_foreign(row)
         stored = stored.replace(indexes={name: one for name, one in stored.indexes.items() if name not in row.foreign})
         stored = additions.with_key_defaults(stored, own)
+        own = with_stored_constants(own, stored)
         with contextlib.suppress(SchemaError):
             fit(own, stored)
             return stored

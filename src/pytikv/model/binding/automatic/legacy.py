@@ -17,12 +17,14 @@ from functools import cached_property
 from typing import Any, Final
 
 from pytikv.model.binding.automatic import legacy_types
+from pytikv.model.queries.language.rules import rounded_index
 from pytikv.model.records.hints import reachable
 from pytikv.model.schema.catalog.row import BUILDING, READY, CatalogRow, marked_version
 from pytikv.model.schema.catalog.write_plans import Declaration
 from pytikv.model.schema.definition.description import Description, FieldDescription
 from pytikv.model.schema.definition.field_types import TOP
 from pytikv.model.schema.definition.fields import Field, Record, by_name, definitions_in
+from pytikv.model.schema.definition.rules import same_index
 from pytikv.model.schema.definition.schema import FIELD_OPTIONS, StoredSchema
 from pytikv.model.schema.definition.stored_description import decode, fields_in
 from pytikv.model.schema.definition.types import Type, is_record, map_records
@@ -347,11 +349,18 @@ def _of_indexes(declaration: Declaration, row: CatalogRow) -> Iterator[str]:
             )
         elif name in declaration.forms and has_code:
             yield f"its index {name!r} was computed by code, so its entries must be compared with the rows: {ADOPT}"
-        elif change := declaration.change(row, name):
+        elif (change := declaration.change(row, name)) and not _is_only_unrounded(declaration, row, name):
             yield f"its index {name!r} is declared differently from the stored one ({change}): {_ADOPT_AS_STORED}"
     repairs = {*row.stored_memory.get("recoded", ()), *row.stored_memory.get("unrepaired", ())}
     for name in sorted(repairs.intersection(row.live())):
         yield f"its index {name!r} may have entries that other code has computed: {ADOPT}"
+
+
+def _is_only_unrounded(declaration: Declaration, row: CatalogRow, name: str) -> bool:
+    """Return True if the stored index `name` differs from the declared one only in that its constants are unrounded."""
+    stored, declared = declaration.write_plan(row).indexes[name], declaration.schema.indexes[name]
+    as_declared = rounded_index(stored, declaration.records)
+    return as_declared != stored and bool(same_index(as_declared, {name: declared}))
 
 
 def is_coded(form: object) -> bool:

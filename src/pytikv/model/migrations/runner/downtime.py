@@ -10,6 +10,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.codec.tuples import prefix_range
 from pytikv.model.binding.binding import shared_rows
 from pytikv.model.binding.constraints import Constraints
+from pytikv.model.binding.divergent_rules import with_stored_constants
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.migrations.principles import APPLY_STOPPED, Principle
 from pytikv.model.migrations.runner import effects
@@ -131,8 +132,9 @@ def misfit(table: AnyTable, schemas: Mapping[TableLocation, StoredSchema]) -> st
     """Return why the declared `table` would not work with its schema in `schemas`, or an empty string."""
     if table.schema.place not in schemas:
         return f"table {table.schema.name!r}: it was dropped"
+    stored = schemas[table.schema.place]
     try:
-        fit(schema_of(table), schemas[table.schema.place])
+        fit(with_stored_constants(schema_of(table), stored), stored)
     except SchemaError as error:
         return str(error)
     return ""

@@ -4,8 +4,9 @@ A *rule* is an index or a check. All releases evaluate a stored rule alike, and 
 query. A rule compares a wrapper as a message, so `c.coupon == "SPRING"` is never true. It does not round a constant to
 32 bits, so the `float` 4.9 fails `c.stars <= 4.9`. Such a rule is *divergent*.
 
-A declaration gives the same rules as in pytikv 0.7, even divergent ones, so that every stored table can be opened.
-`divergence` finds them. No query uses a divergent index, and no table gains a divergent rule.
+A declaration rounds its constants as a query does. Otherwise it gives the same rules as in pytikv 0.7, even divergent
+ones, so that every stored table can be opened. `divergence` finds them. No query uses a divergent index, and no table
+gains a divergent rule.
 """
 
 # ruff: noqa: SLF001 (the members of columns are hidden only from users)
@@ -24,7 +25,16 @@ from pytikv.codec.tuples import Desc
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.expressions.expression_json import stored_constant
-from pytikv.model.expressions.nodes import Comparison, Expression, In, all_of, any_of, comparisons_in, negated
+from pytikv.model.expressions.nodes import (
+    Comparison,
+    Expression,
+    In,
+    all_of,
+    any_of,
+    comparisons_in,
+    negated,
+    with_comparisons,
+)
 from pytikv.model.queries.language.arguments import suspect_constant
 from pytikv.model.queries.language.columns import Column, ColumnOfRecords, Columns, FieldTypes, column_of, name_of
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation, Read
@@ -193,6 +203,8 @@ def _declared_index(records: Records[Any], spec: Any) -> Any:
     plain = index_as_data(spec)
     for given in (*spec.parts, spec.where):
         _check_columns(records, given)
+    if isinstance(plain.where, Expression):
+        plain.where = rounded(plain.where, records)
     return plain
 
 
@@ -205,8 +217,9 @@ def declared_checks(records: Records[Any], checks: object) -> dict[str, Expressi
     found = {}
     for name, condition in checks.items():
         with _named(records, f"check {name!r}"):
-            found[name] = expression_of(condition)
+            expression = expression_of(condition)
             _check_columns(records, condition)
+            found[name] = rounded(expression, records)
     return found
 
 
@@ -245,10 +258,34 @@ def divergence(rule: Expression | IndexSchema, records: Records[Any]) -> str:
             for name in rule.fields:
                 _check_part(types, Term.parse(name), is_each=name == rule.each)
         for comparison in sorted(comparisons_in(condition), key=repr) if condition else ():
-            _check_comparison(types, comparison)
+            if (in_query := _as_in_query(types, comparison)) != comparison:
+                return f"{comparison!r} disregards that the field is rounded to 32 bits: the rule must be {in_query!r}"
     except (RowError, WrongType) as error:
         return str(error)
     return ""
+
+
+def rounded(condition: Expression, records: Records[Any]) -> Expression:
+    """Return `condition` with the constants that a query has for protobuf `float` fields."""
+    if not records.has_literal_rules:
+        return condition
+    types = FieldTypes(None, records)
+
+    def round_constants(comparison: In | Comparison) -> Expression:
+        try:
+            in_query = _as_in_query(types, comparison)
+        except RowError, WrongType:
+            # It is divergent for another reason.
+            return comparison
+        # 4.0 equals 4, but would change the digest of the schema.
+        return comparison if in_query == comparison else in_query
+
+    return with_comparisons(condition, round_constants)
+
+
+def rounded_index(index: IndexSchema, records: Records[Any]) -> IndexSchema:
+    """Return `index` with its condition `rounded`."""
+    return index if index.condition is None else dataclasses.replace(index, where=rounded(index.condition, records))
 
 
 def divergent_index_error(index: IndexSchema, records: Records[Any]) -> RowError | None:
@@ -265,11 +302,12 @@ def _check_part(types: FieldTypes[Any], term: Term, *, is_each: bool) -> None:
         raise RowError(f"keys cannot hold the values of {term!r}")
 
 
-def _check_comparison(types: FieldTypes[Any], comparison: In | Comparison) -> None:
+def _as_in_query(types: FieldTypes[Any], comparison: In | Comparison) -> Expression:
+    """Return `comparison` with its constants rounded. Raises RowError or WrongType if that leaves it divergent."""
     in_query = expression_of(_condition(types, comparison))
     # Whether a message is set means the same in a rule and in a query.
     if isinstance(comparison, In) and comparison.values <= {None} and not comparison.term.functions:
-        return
+        return comparison
     symbol = comparison.operator if isinstance(comparison, Comparison) else "=="
     for term in sorted(comparison.terms, key=repr):
         field = types.records.part(term.text)
@@ -278,8 +316,7 @@ def _check_comparison(types: FieldTypes[Any], comparison: In | Comparison) -> No
         _refuse_holder(types.records, term, of_elements=is_list)
         if symbol != "contains" and (has_records(field.hint) or (is_list and symbol != "==")):
             raise RowError(f"{comparison!r} compares whole messages or lists, but a rule can compare only scalars")
-    if in_query != comparison:
-        raise RowError(f"{comparison!r} disregards that the field is rounded to 32 bits, so write {in_query!r}")
+    return in_query
 
 
 def _refuse_holder(records: Records[Any], term: Term, *, of_elements: bool) -> None:

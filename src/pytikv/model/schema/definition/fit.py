@@ -7,6 +7,7 @@ or written. It must not declare what the schema lacks, or read stored values as 
 from __future__ import annotations
 
 import dataclasses
+import functools
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
@@ -89,13 +90,14 @@ def fit(declared: StoredSchema, stored: StoredSchema) -> Fit:
 
 def in_names_of(declared: StoredSchema, stored: StoredSchema) -> StoredSchema:
     """Return `declared` with the field names in its key and rules replaced by those that `stored` uses."""
+    return declared.with_rules_renamed(functools.partial(stored_path, declared, stored))
 
-    def rename(path: rules.Path) -> rules.Path:
-        if path[0] in declared.fields and (field := field_for(declared.fields[path[0]], stored.record)):
-            path = (field.name, *path[1:])
-        return resolved(stored.record, path) or path
 
-    return declared.with_rules_renamed(rename)
+def stored_path(declared: StoredSchema, stored: StoredSchema, path: rules.Path) -> rules.Path:
+    """Return the column path `path` of `declared` with the field names that `stored` uses."""
+    if path[0] in declared.fields and (field := field_for(declared.fields[path[0]], stored.record)):
+        path = (field.name, *path[1:])
+    return resolved(stored.record, path) or path
 
 
 def layout_difference(declared: StoredSchema, stored: StoredSchema) -> str:
