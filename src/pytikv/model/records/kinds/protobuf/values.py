@@ -10,7 +10,7 @@ import math
 import numbers
 import re
 import struct
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv._support.dates import datetime
@@ -208,6 +208,8 @@ def _has_fields(name: str, value: Any, is_json: bool) -> bool:
     """Return True if `value` is a dict of the fields of the well-known type `name`, and not its own JSON."""
     if not isinstance(value, Mapping):
         return False
+    if name == PACKAGE + "Value":
+        return not is_json and type(value) is dict and bool(value) and value.keys() <= _FIELDS_OF_VALUE
     if name in DOCUMENTS:
         return not is_json and name != PACKAGE + "Struct"
     return "@type" not in value
@@ -229,9 +231,18 @@ def _parse(target: Any, value: Any, is_json: bool) -> None:
         if members.keys() == {AS_BYTES}:
             target.ParseFromString(_bytes_of_text(members[AS_BYTES]))
         else:
-            json_format.ParseDict(value, target)
+            json_format.ParseDict(value if is_json else _as_json(value), target)
     except (json_format.ParseError, DecodeError) as error:
         raise ValueError(str(error)) from None
+
+
+def _as_json(value: Any) -> Any:
+    """Return `value` with dicts and lists in place of the `Struct` and `ListValue` messages that a read gives."""
+    if isinstance(value, Mapping):
+        return {key: _as_json(value[key]) for key in value}
+    if isinstance(value, Sequence) and not isinstance(value, (str, bytes, bytearray)):
+        return list(map(_as_json, value))
+    return value
 
 
 def _is_old_export(name: str, value: Any) -> bool:

@@ -1,0 +1,51 @@
+"""Updates and conditions on the protobuf types that hold JSON: `Struct`, `Value` and `ListValue`."""
+
+import pytest
+from google.protobuf.json_format import MessageToDict
+
+from pytikv.model import RowError, Table
+from tests.support.messages import message
+
+Row = message(
+    "int64 id = 1; google.protobuf.Struct meta = 2; google.protobuf.Value one = 3; google.protobuf.ListValue many = 4"
+)
+META = {"plan": "pro", "limits": {"seats": 3, "more": {}}, "flags": ["a", [], None]}
+table = Table("document", Row, key="id")
+
+
+@pytest.fixture
+def row(db):
+    row = Row(id=1)
+    row.meta.update(META)
+    table.put_many(db, [row, Row(id=2)])
+    return row
+
+
+def test_an_update_takes_the_parts_of_a_document_that_was_read(db, row):
+    flags = row.meta["flags"]
+    changed = table.update(db, 1, meta={**row.meta, "plan": "free"}, one=row.meta["limits"], many=[*flags, flags])
+    assert MessageToDict(changed.meta) == META | {"plan": "free"}
+    assert MessageToDict(changed.one) == META["limits"]
+    assert MessageToDict(changed.many) == [*META["flags"], META["flags"]]
+
+
+@pytest.mark.parametrize("value", [{}, {"a": 1}, {"string_value": "x", "a": 1}, [{"a": 1}], [], "x"])
+def test_an_update_gives_a_value_any_json(db, row, value):
+    assert MessageToDict(table.update(db, 1, one=value).one) == value
+
+
+def test_an_update_takes_the_fields_of_a_value_as_its_constructor_does(db, row):
+    assert table.update(db, 1, one={"string_value": "x"}).one == Row(one={"string_value": "x"}).one
+
+
+@pytest.mark.parametrize("changes", [{"meta": "a"}, {"meta": [1]}, {"many": "ab"}, {"one": b"a"}, {"one": {1: 2}}])
+def test_an_update_refuses_what_is_no_such_document(db, row, changes):
+    with pytest.raises(RowError):
+        table.update(db, 1, **changes)
+
+
+def test_a_condition_follows_the_fields_of_a_struct(db, row):
+    for source in (table, Table.reflect(db, "document")):
+        plan, rows = source.c.meta["fields"]["plan"]["string_value"], source.select().allow_scan()
+        assert rows.where(plan == "pro").values("id").all(db) == [1]
+        assert rows.where(plan != "pro").values("id").all(db) == [2]
