@@ -4,9 +4,9 @@ A *source* is an iterator or a readable stream. It is intact if its position is 
 counter and a stream for output are no sources, because a retry misses nothing of them. A wrapper, such as `enumerate`
 or an uploaded file, stands for the sources inside it.
 
-That is the rule for arguments, and for streams. Any other source in the function's closure is intact unless it is
-known to have lost items, because that is where applications keep their sources of ids, and the cursors that each
-attempt executes again.
+That is the rule for arguments, and for text files, which hide their offset during an iteration. Any other source in the
+function's closure is intact unless it is known to have lost items, because that is where applications keep their
+sources of ids, their HTTP responses, and the cursors that each attempt executes again.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ def watcher_of(given: object, *, is_argument: bool) -> Callable[[], bool] | None
     starts = [(source, measure(source)) for source in _sources(given)]
     if not starts:
         return None
-    if any(start is None and (is_argument or _is_stream(type(source))) for source, start in starts):
+    if any(start is None and (is_argument or isinstance(source, io.TextIOBase)) for source, start in starts):
         return lambda: False
     return lambda: all(start == measure(source) for source, start in starts)
 

@@ -32,7 +32,10 @@ logger: Final = logging.getLogger("pytikv")
 _REMEDY: Final = "make a list of it before the transaction"
 _IDS_AS_ARGUMENT: Final = "If it only gives new ids, let the function take it from an outer scope. "
 _IDS_IN_CLOSURE: Final = "If it only gives new ids, replace it with itertools.count or an endless generator. "
-_FOR_FILES: Final = "Or open the file inside the function; rewinding it there is not enough. "
+_FOR_FILES: Final = (
+    "Or open the file inside the function; rewinding it there is not enough. If the function needs only the file's "
+    "name or another attribute, pass that instead. "
+)
 _FUNCTIONS: Final = (FunctionType, MethodType)
 _COLLECTIONS: Final = (list, tuple, Sequence, Set, Mapping, MappingView)
 """The check for an abstract class is slow, so it comes last. `Collection` would match wrappers such as tqdm too."""

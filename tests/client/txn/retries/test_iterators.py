@@ -843,6 +843,13 @@ def begun_text_file():
     return lines
 
 
+class Response(io.BufferedIOBase):
+    """A binary stream without an offset, like the response of `urlopen`."""
+
+    def readable(self):
+        return True
+
+
 LOSING_ITEMS = {
     "text file that is read in chunks": (begun_text_file, 1),
     "file": (lambda: io.StringIO("a\nb\n"), 1),
@@ -857,6 +864,7 @@ LOSING_ITEMS = {
 KEEPING_ITEMS = {
     "untouched file": (lambda: io.StringIO("a\n"), 0),
     "file for output": (io.StringIO, 0),
+    "response": (Response, 0),
     "untouched list": (lambda: iter([1]), 0),
     "generator of ids": (lambda: generator(itertools.count()), 1),
     "generator that had finished before": (finished, None),
