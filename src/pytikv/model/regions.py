@@ -96,8 +96,20 @@ def scan_part[R](
     table or declaration.
     """
     if isinstance(db, TransactionClient):
-        return iterate_blocking(db, part_pages(core_of(db), table, part, where).next_records)
-    return iterate_async(db, part_pages(db, table, part, where).next_records)
+        return iterate_blocking(db, _page_reader(core_of(db), table, part, where))
+    return iterate_async(db, _page_reader(db, table, part, where))
+
+
+def _page_reader[R](
+    db: AsyncTransactionClient, table: Table[R], part: TablePart, where: Callable[[R], bool] | None
+) -> Callable[[], Coroutine[Any, Any, list[R]]]:
+    pages, as_result = part_pages(db, table, part, where), table.rows.records.as_result
+
+    async def next_rows() -> list[R]:
+        records = await pages.next_records()
+        return records if as_result is None else list(map(as_result, records))
+
+    return next_rows
 
 
 @overload  # generated

@@ -11,6 +11,7 @@ import pytest
 import pytikv
 from pytikv.errors import WrongType
 from pytikv.model import Count, Index, Max, RowError, Sum, Table
+from pytikv.model.regions import regions, scan_part
 from tests.support.command_line import run, url  # noqa: F401 (fixtures)
 from tests.support.messages import message
 
@@ -96,6 +97,11 @@ def test_the_application_gets_plain_dicts(db, shops):
     assert second.only("stock").all(db) == [{"stock": {"value": 2}}]
     assert shops.select(id=3).values("stops").one(db) == [{"zip": "y", "share": 0, "at": None}]
     assert ids(shops, db, lambda one: one == row) == [2]
+
+
+def test_a_part_has_dicts(db, shops):
+    rows = [row for part in regions(db, shops) for row in scan_part(db, shops, part)]
+    assert (type(rows[0]), rows) == (dict, shops.get_many(db, [1, 2, 3]))
 
 
 def test_a_watch_gives_dicts(db, shops):
