@@ -76,6 +76,8 @@ def opened(path, folder):
         with time_machine.travel(WRITTEN - datetime.timedelta(days=1)):
             db = stack.enter_context(_store_in(folder))
             db.run(lambda txn: txn.batch_put({data(key): data(value) for key, value in sample["pairs"].items()}))
+            # An open snapshot stands for the GC barriers of these jobs, which a sample does not have.
+            _held = db.snapshot(db.current_timestamp())
         for name, text in sample["files"].items():
             Path(name).parent.mkdir(parents=True, exist_ok=True)
             Path(name).write_bytes(data(text))
