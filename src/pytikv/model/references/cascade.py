@@ -31,7 +31,7 @@ from pytikv.client.txn.for_tables.access import (
 from pytikv.client.txn.retries.loop import ask_for_locks
 from pytikv.codec.tuples import encode
 from pytikv.errors import TransactionAborted, TransactionTooLarge
-from pytikv.model.errors import ReferenceViolation, shown
+from pytikv.model.errors import ReferenceViolation, SchemaError, shown
 from pytikv.model.references.declaration import nullable_fields
 from pytikv.model.references.guards import all_guards, mark_key, refuse_unguarded
 from pytikv.model.references.parents import violation
@@ -187,8 +187,12 @@ class Cascade:
         backend, link = backend_of(self._txn), search.referrer.link
         if not Leases.of(backend, link.child.catalog_key).latest.row.is_automatic:
             return
-        if (rows := self._rules.declared_rows(link)) is not None:
-            (await rows.on(self._txn)).catalog.report_contradiction(backend)
+        for declared in self._rules.declared_rows(link):
+            try:
+                rows = await declared.on(self._txn)
+            except SchemaError:
+                continue  # a class that does not fit the table declares nothing about it
+            rows.catalog.report_contradiction(backend)
 
     async def _require_same_rule(self, link: Link, rows: Rows[Any]) -> None:
         """Raise TransactionAborted if a migration has changed or dropped the `on_delete` that was just applied.
@@ -491,11 +495,11 @@ class DeclaredRules:
             await child.rows.bindings.on(txn)
         return link
 
-    def declared_rows(self, link: Link) -> Rows[Any] | None:
-        """Return the `Rows` of the child of `link` as this process declares it, with or without that reference."""
+    def declared_rows(self, link: Link) -> list[Rows[Any]]:
+        """Return the `Rows` of the child that declares `link`, or else all `Rows` of that table in this process."""
         if child := self._children.get(link.target.place, {}).get(link.child):
-            return child.rows
-        return next((table.rows for table in reversed(program_tables()) if table.schema.place == link.child), None)
+            return [child.rows]
+        return [table.rows for table in program_tables() if table.schema.place == link.child]
 
 
 def _rule_for(link: Link, child: Declaration) -> str | None:

@@ -162,8 +162,9 @@ class WritePipeline:
             return rows
 
         table, ids = self._catalog.declaration, rows.writer.ids
-        # The trial does not know which id a record will get.
-        known = {name: one for name, one in table.schema.checks.items() if ids is None or ids.field not in one.fields}
+        # The trial does not know the values that the table sets itself, such as the id and the revision.
+        unknown = {hook.owns[0] for hook in rows.writer.pipeline.hooks if hook.owns} | ({ids.field} if ids else set())
+        known = {name: one for name, one in table.schema.checks.items() if unknown.isdisjoint(one.fields)}
         checks = RowChecks(table.schema.name, known, table.records.get)
         for row, new in trial.written():
             # The actual write computes the row again.

@@ -1,6 +1,7 @@
 """A class with all stored fields declares the table, so it may not contradict an automatic schema in silence."""
 
 import datetime
+import gc
 
 import pytest
 
@@ -95,7 +96,8 @@ def test_without_strict_the_stored_rule_is_followed_with_one_warning(db):
 
 
 def test_a_class_that_omits_a_field_is_a_view(db):
-    _, users, _ = releases(db, "cascade")
+    users = releases(db, "cascade")[1]
+    gc.collect()  # only the view is declared
     view = table("order", user=FIELDS["user"])
     view.put(db, view.cls(8))
     assert users.delete(db, 1)
@@ -109,3 +111,11 @@ def test_a_class_that_omits_a_nested_field_is_a_view(db):
     view = Table("t", record(id=int, home=city, until=FIELDS["until"]), key="id")
     view.put(db, view.cls(2, city("b")))
     assert full.get(db, 2) == full.cls(2, home("b"))
+
+
+def test_a_view_that_is_declared_later_does_not_hide_the_class(db):
+    _, users, new = releases(db, "cascade")
+    view = table("order", note=FIELDS["note"])
+    with pytest.raises(SchemaError, match="'order' is stored with a reference"):
+        users.delete(db, 1)
+    assert (new.exists(db, 7), view.exists(db, 7)) == (True, True)

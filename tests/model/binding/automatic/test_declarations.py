@@ -8,6 +8,8 @@ import pydantic
 import pytest
 
 from pytikv.model import SchemaError, Table
+from pytikv.model.bulk import load
+from pytikv.model.export import export
 from tests.model.binding.automatic.tables import record, table
 from tests.support.table_parts import row_key_of
 
@@ -56,12 +58,22 @@ class Struct(msgspec.Struct):
     log: ClassVar[Logger]
 
 
-@pytest.mark.parametrize("cls", [Outer, Quoted, Struct])
-def test_only_fields_need_types_that_exist_at_run_time(db, cls):
+class Base(msgspec.Struct):
+    log: ClassVar[Logger]
+
+
+class Derived(Base):
+    id: int
+
+
+@pytest.mark.parametrize("cls", [Outer, Quoted, Struct, Derived])
+def test_only_fields_need_types_that_exist_at_run_time(db, tmp_path, cls):
     one = Table("t", cls, key="id")
     one.put(db, cls(1))
     assert one.get(db, 1) == cls(1)
     assert "log" not in one.description.fields
+    export(db, one, tmp_path / "rows.csv")
+    assert load(db, one, tmp_path / "rows.csv").rows == 1
 
 
 def test_a_field_with_an_unknown_type_is_refused_beside_a_class_variable():

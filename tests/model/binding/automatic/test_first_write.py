@@ -361,3 +361,16 @@ def test_entries_without_rows_do_not_make_a_ready_index(db, writes_first):
     one.build_index(db, "city")
     assert one.select(city="a").count(db) == 0
     assert one.check(db).is_sound
+
+
+def test_the_first_load_or_batch_may_have_checks_over_fields_that_the_table_sets(db):
+    epoch, created = (datetime.datetime(year, 1, 1, tzinfo=datetime.UTC) for year in (1970, 2020))
+    fields = [("id", int), ("created", datetime.datetime), ("updated", datetime.datetime, epoch), ("rev", int, 0)]
+    cls = dataclasses.make_dataclass("Note", fields)
+    c = columns(cls)
+    loaded = Table("loaded", cls, key="id", updated="updated", checks={"order": c.created <= c.updated})
+    assert load(db, loaded, [cls(1, created)]).rows == 1
+    batched = Table("batched", cls, key="id", revision="rev", checks={"once": c.rev == 1})
+    with db.batch() as batch:
+        batch.put(batched, cls(1, created))
+    assert batched.get(db, 1).rev == 1
