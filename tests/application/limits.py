@@ -153,6 +153,7 @@ FIXED: dict[str, dict[str, str]] = {
         "model.migrations.runner": "_KEPT_VERSIONS _SAMPLE_ROWS _SAMPLE_BYTES _PAGE_ROWS",
         "model.records": "MAX_VALUE_BYTES _MAX_VERSION _MAX_DIGITS _FLOAT32_OVERFLOW",
         "model.references": "MAX_ROWS MAX_BYTES",
+        "model.schema.catalog.lost_rows": "_MAX_ROWS",
         "model.storage": "MAX_SHARDS",
         "codec.tuples": "_MAX_DEPTH",
     },

@@ -278,10 +278,13 @@ def test_a_shared_read_is_repeated_if_its_view_has_ended_or_was_revoked(db, monk
     in_client(db, check)
 
 
-@pytest.mark.parametrize(("keys", "state"), [("text", "ready"), ("tuple", "unbuilt")])
-def test_rows_without_a_catalog_have_their_indexes_only_with_text_keys(db, keys, state):
+@pytest.mark.parametrize(
+    ("keys", "has_entries", "state"), [("text", True, "ready"), ("tuple", True, "ready"), ("tuple", False, "unbuilt")]
+)
+def test_rows_without_a_catalog_have_their_indexes_with_text_keys_or_all_entries(db, keys, has_entries, state):
     table = release(NAME, index=["name"], keys=keys)
-    write_pairs(db, row_pairs_of(table, table.cls(1)))
+    writer = table if has_entries else release(NAME, keys=keys)
+    write_pairs(db, row_pairs_of(writer, writer.cls(1)))
     assert table.index_report(db)["name"].state == state
     table.put(db, table.cls(2))
     assert (table.index_report(db)["name"].state, catalog(db, table).get("versions")) == (state, None)

@@ -4,7 +4,8 @@ import pytest
 
 import pytikv
 from pytikv.client.txn.for_tables.access import backend_of, core_of
-from pytikv.model import Ref, Table
+from pytikv.model import Ref, SchemaError, Table, UniqueViolation
+from pytikv.model.schema.catalog import leases
 from pytikv.model.schema.catalog.leases import Leases
 from tests.model.binding.stores import dataclass
 from tests.support.table_parts import catalog_key_of
@@ -53,3 +54,42 @@ def test_after_a_range_delete_the_table_is_new_for_all_clients(new_place, wiper)
         docs.put(writer, Doc(id=2, owner=1))
         assert docs.by(other, owner=1) == Doc(id=2, owner=1)
         docs.put(other, Doc(id=3, owner=3))
+
+
+def related():
+    users = Table("user", User, key="id")
+    return users, Table("doc", Doc, key="id", unique=["owner"], refs={"owner": Ref(users, "cascade")})
+
+
+def written_after_a_wipe(service, users, docs):
+    """Leave the rows without any metadata, as a process does whose leases outlast the deletion of all keys."""
+    users.put_many(service, [User(id=1), User(id=2)])
+    docs.put(service, Doc(id=1, owner=1))
+    places = [table.schema.place for table in (users, docs)]
+    service.run(lambda txn: txn.batch_delete([key for one in places for key in (one.catalog_key, one.schema_key)]))
+
+
+@pytest.mark.parametrize("first", ["read", "put", "delete"])
+def test_rows_that_were_written_under_an_old_lease_lock_nobody_out(new_place, monkeypatch, first):
+    monkeypatch.setattr(leases, "LEASE_S", 0.2)
+    url, (users, docs) = new_place("served v2").url, related()
+    with pytikv.connect(url) as service, pytikv.connect(url) as suite:
+        written_after_a_wipe(service, users, docs)
+        if first == "read":
+            assert docs.by(suite, owner=1) == Doc(id=1, owner=1)
+        if first == "delete":
+            users.delete(suite, 1)
+        docs.put(suite, Doc(id=2, owner=2))
+        with pytest.raises(UniqueViolation):
+            docs.put(suite, Doc(id=3, owner=2))
+        users.delete(service, 1)
+        assert docs.select().all(service) == [docs.by(suite, owner=2)] == [Doc(id=2, owner=2)]
+
+
+def test_an_index_that_such_rows_lack_is_missing(new_place):
+    url, (users, docs) = new_place("served v2").url, related()
+    with pytikv.connect(url) as service, pytikv.connect(url) as suite:
+        written_after_a_wipe(service, users, docs)
+        other = Table("doc", Doc, key="id", index=[("owner", "id")])
+        with pytest.raises(SchemaError, match="is missing"):
+            other.select(owner=1).all(suite)

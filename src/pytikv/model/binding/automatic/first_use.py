@@ -24,6 +24,7 @@ from pytikv.model.schema.catalog import groups, link_refusals
 from pytikv.model.schema.catalog.advice import ADOPT_AND_CHANGE
 from pytikv.model.schema.catalog.leases import Leases
 from pytikv.model.schema.catalog.linking import LinkTransitions, read_links_to
+from pytikv.model.schema.catalog.lost_rows import rebuilt_row
 from pytikv.model.schema.catalog.row import MISSING, READY, CatalogRow, is_catalog
 from pytikv.model.schema.catalog.stored_description import read_stored
 from pytikv.model.schema.catalog.stored_schema import read_schema, write_schema
@@ -122,7 +123,9 @@ class FirstUse:
         with contextlib.suppress(_SchemaRace):
             if value is None:
                 wiped = Leases.of(backend, self._place.catalog_key).wiped_row()
-                await self._store_first(backend, snapshot, wiped or row)
+                await self._store_first(
+                    backend, snapshot, wiped or await rebuilt_row(snapshot, self._declaration) or row
+                )
             elif not row.schema:
                 await self._store_first(backend, snapshot, row)
             elif row.is_automatic and (stored := await read_schema(snapshot, self._place)):
@@ -130,7 +133,10 @@ class FirstUse:
 
     async def check_first_write(self, reader: Reader) -> None:
         """Raise SchemaError if the table has no schema, and a write could not store that of the class."""
-        row = CatalogRow.decode(await reader.get(self._place.catalog_key))
+        value = await reader.get(self._place.catalog_key)
+        row = CatalogRow.decode(value)
+        if value is None:
+            row = await rebuilt_row(reader, self._declaration) or row
         if not row.schema:
             await self._first_schema(reader, row)
 

@@ -19,6 +19,7 @@ from pytikv.model.schema.catalog import link_refusals
 from pytikv.model.schema.catalog.index_forms import IndexForm
 from pytikv.model.schema.catalog.leases import LeasedCondition, Leases, View, due_among, is_alone, lease, renew
 from pytikv.model.schema.catalog.links import UNDATED, Link, encode_parts
+from pytikv.model.schema.catalog.lost_rows import rebuilt_row
 from pytikv.model.schema.catalog.row import CatalogRow
 from pytikv.model.schema.catalog.table_catalog import Catalog
 from pytikv.model.schema.catalog.transitions import is_empty
@@ -152,7 +153,7 @@ class _NoOtherLinks(LeasedCondition):
     async def _referrer(self, view: View, link: Link, is_declared: bool) -> Referrer | None:
         row, declared = view.row, self._declared
         if view.value is None and await self._has_rows(self._start_ts):
-            row = self._leases.wiped_row() or row
+            row = self._leases.wiped_row() or await self._rebuilt_row() or row
         paths = row.paths(link)
         if not paths:
             return await self._without_index(link, is_declared, has_stored_schema=bool(row.schema))
@@ -179,6 +180,10 @@ class _NoOtherLinks(LeasedCondition):
         forms = [(None, declared.rows), *declared.forms.items()]
         index, form = next(pair for pair in forms if link.is_served_by(pair[1]))
         return Referrer.of(link, index, form, declared.rows, is_declared=True)
+
+    async def _rebuilt_row(self) -> CatalogRow | None:
+        snapshot = await snapshot_past_locks(self._backend, self._start_ts, self._own_locks)
+        return None if self._declared is None else await rebuilt_row(snapshot, self._declared)
 
     async def _has_rows(self, moment: int) -> bool:
         snapshot = await snapshot_past_locks(self._backend, moment, self._own_locks)

@@ -42,6 +42,7 @@ from pytikv.model.schema.catalog.advice import ADOPT_AND_CHANGE, CONVERT_ROWS
 from pytikv.model.schema.catalog.ignored_rules import IgnoredRules
 from pytikv.model.schema.catalog.leases import LeasedCondition, Leases, RowCondition, View
 from pytikv.model.schema.catalog.links import Link
+from pytikv.model.schema.catalog.lost_rows import rebuilt_row
 from pytikv.model.schema.catalog.row import MISSING, READY, CatalogRow
 from pytikv.model.schema.catalog.rules import RecordChecks, Rules
 from pytikv.model.schema.catalog.transitions import is_empty
@@ -312,10 +313,14 @@ class Catalog:
         """Return True if the table counts as empty, so that its first write makes all indexes ready.
 
         A table without a catalog row counts as empty without a scan if it has text keys, or if its row was deleted.
+        It also does if its indexes turn out to be complete; see `lost_rows`.
         """
         if view.value is None and (self._schema.is_text or self._was_wiped(backend)):
             return True
-        return await is_empty(snapshot_at(backend, moment), self.declaration.layout.everything())
+        snapshot = snapshot_at(backend, moment)
+        if await is_empty(snapshot, self.declaration.layout.everything()):
+            return True
+        return view.value is None and await rebuilt_row(snapshot, self.declaration) is not None
 
     def _was_wiped(self, backend: TxnBackend) -> bool:
         """Return True if the catalog row was deleted, as by a test suite, while all declared indexes were ready."""

@@ -18,6 +18,7 @@ from pytikv.model.schema.catalog import groups, link_refusals
 from pytikv.model.schema.catalog.followed import Followed, is_followed, refuse_followed
 from pytikv.model.schema.catalog.leases import Leases
 from pytikv.model.schema.catalog.links import Link
+from pytikv.model.schema.catalog.lost_rows import rebuilt_row
 from pytikv.model.schema.catalog.row import BUILDING, LEAVING, MISSING, READY, CatalogRow, is_catalog
 from pytikv.model.schema.catalog.write_plans import Declaration, initial_catalog_rows
 from pytikv.model.storage.location import TableLocation
@@ -114,6 +115,8 @@ class Transitions:
             # The next write stores an automatic schema again.
             schema = "" if wiped.is_automatic else wiped.schema
             return dataclasses.replace(wiped, work={}, description="", schema=schema, is_automatic=False)
+        if not has_no_rows and (rebuilt := await rebuilt_row(txn, declaration)) is not None:
+            return rebuilt
         # An abandoned restore may leave index entries without rows.
         if has_no_rows and await is_empty(txn, declaration.schema.place.data_ranges[1:]):
             rows = initial_catalog_rows(await self._new_related_tables(txn), int(txn.start_ts))
