@@ -3,7 +3,9 @@
 import dataclasses
 import datetime
 import pathlib
+from collections import Counter, OrderedDict
 from decimal import Decimal
+from fractions import Fraction
 from typing import Annotated
 
 import pydantic
@@ -80,3 +82,20 @@ def test_validators_and_the_types_of_pydantic_still_convert_their_input(db):
     table.put(db, Account(id=1))
     changes = {"cents": "5 ct", "password": "secret", "home": {"zip": 7}, "sizes": "[1]", "limits": "[2]"}
     assert table.update(db, 1, **changes) == table.get(db, 1) == Account(id=1, **changes)
+
+
+@pytest.mark.parametrize(
+    ("hint", "value"),
+    [
+        (list[pydantic.AwareDatetime], [datetime.datetime(2026, 3, 25, tzinfo=datetime.UTC)]),
+        (Counter[str], Counter("ab")),
+        (OrderedDict[str, int], OrderedDict(a=1)),
+        (list[Fraction], [Fraction(1, 3)]),
+    ],
+)
+def test_a_container_with_a_class_that_only_pydantic_knows_takes_its_value(db, hint, value):
+    cls = pydantic.create_model("Row", id=(int, ...), held=(hint, ...))
+    table = Table("container", cls, key="id")
+    row = table.put(db, cls(id=1, held=value))
+    assert table.update(db, 1, held=value) == row
+    table.upsert(db, row)

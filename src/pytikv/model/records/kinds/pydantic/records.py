@@ -7,21 +7,23 @@ import decimal
 import json
 import typing
 import warnings
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Set
 from functools import cached_property
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from pytikv.introspection.libraries import PYDANTIC_EXTRAS, pydantic_decorators, pydantic_extras
 from pytikv.model.errors import shown
 from pytikv.model.records.fields import ClassView, Field, has_decimals, has_records
-from pytikv.model.records.hints import accepts_aliases, class_of, input_names, reachable
+from pytikv.model.records.hints import accepts_aliases, choices_of, class_of, input_names, reachable
 from pytikv.model.records.kinds.dataclass import DataclassRecords
 from pytikv.model.records.kinds.pydantic.schemas import code_gets_field, code_gets_record, parses_json
 from pytikv.model.records.kinds.rebuilt import ReconstructedRecords
-from pytikv.model.records.scalars import PYDANTIC_TYPES
+from pytikv.model.records.scalars import BY_CLASS, PYDANTIC_TYPES
 
 if TYPE_CHECKING:
     from pytikv.model.records.plain import Plain
+
+_CONTAINERS: Final = (list, tuple, set, frozenset, dict)
 
 
 class _ValidatedRecords[R](ReconstructedRecords[R]):
@@ -52,7 +54,7 @@ class _ValidatedRecords[R](ReconstructedRecords[R]):
     def _check_elements(self, name: str, value: object) -> None:
         import msgspec
 
-        if not isinstance(value, (list, tuple, set, frozenset, dict)):
+        if not isinstance(value, _CONTAINERS) or name not in self._fields_for_msgspec:
             return
         try:
             self._strict.decoder(self.fields[name].hint)(self._strict.encode_unsorted(value))
@@ -62,11 +64,23 @@ class _ValidatedRecords[R](ReconstructedRecords[R]):
             pass  # msgspec does not support this type or value, so only pydantic can judge it
 
     @cached_property
+    def _fields_for_msgspec(self) -> frozenset[str]:
+        """The fields whose elements msgspec can check. It refuses every value of a class that it does not know."""
+        return frozenset(name for name, one in self.fields.items() if all(map(_is_builtin, reachable(one.hint))))
+
+    @cached_property
     def _strict(self) -> Plain:
         from pytikv.model.records.plain import Plain
 
         # Unlike JSON, MessagePack has NaN and tells bytes from strings.
         return Plain("msgpack", self.cls)
+
+
+def _is_builtin(arm: Any) -> bool:
+    """Return True for a scalar, an enum, a literal, a built-in container or `Any`."""
+    cls = class_of(arm)
+    is_container = cls in (*_CONTAINERS, Sequence, Set, Mapping)
+    return cls in (None, type(None)) or cls in BY_CLASS or is_container or bool(choices_of(arm))
 
 
 def _is_standard(arm: Any) -> bool:
