@@ -13,7 +13,7 @@ import pytikv
 from pytikv.backup.follow import following, log_writer, mirror, steps
 from pytikv.backup.format import parts
 from pytikv.backup.store import writer
-from pytikv.client.handover import connect_for_admin, watch_log
+from pytikv.client.handover import connect_for_admin, put_all, watch_log
 from pytikv.embedded import feeds
 from pytikv.server.feed.hub import FeedSettings
 from pytikv.server.feed.local import LocalSource
@@ -110,7 +110,7 @@ class Data:
     def put(self, url, pairs):
         with connect_for_admin(pytikv.TransactionClient, url) as db, db.begin() as txn:
             for key, value in pairs.items():
-                txn.delete(key) if value is None else txn.put(key, value)
+                txn.delete(key) if value is None else put_all(txn, {key: value})
 
     def txn(self, url):
         with connect_for_admin(pytikv.TransactionClient, url) as db:

@@ -26,6 +26,7 @@ from pytikv.backup import (
     verify,
 )
 from pytikv.backup.folder.folders import Folder
+from pytikv.client.handover import put_all
 from pytikv.client.txn.admin.followers import NOTE_PREFIX
 from pytikv.client.txn.gc.barrier_names import StoredName
 from pytikv.tools.bench.stores import TxnStore, drive
@@ -45,7 +46,7 @@ def put_back(data, url, pairs):
     """Give a store earlier contents in a way that no watch sees, as restoring its disk does."""
     with pytikv.TransactionClient.connect(url) as db, db.begin(txn_source=256) as txn:
         txn.batch_delete(everything(url).keys() - pairs.keys())
-        txn.batch_put(pairs)
+        put_all(txn, pairs)
 
 
 @pytest.mark.long

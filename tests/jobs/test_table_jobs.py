@@ -16,6 +16,7 @@ import psutil
 import pytest
 
 import pytikv
+from pytikv.client.handover import put_all
 from pytikv.errors import CommitUndetermined, DeadlineExceeded, InvalidArgument, WrongType
 from pytikv.jobs import stored
 from pytikv.jobs.errors import JobCancelled, WorkerFailed
@@ -80,7 +81,7 @@ def test_a_build_continues_at_the_position_that_version_0_3_keeps_in_the_catalog
     with db.begin() as txn:
         row = CatalogRow.decode(txn.get(catalog_key_of(table)))
         row.work["build customer"] = row_key_of(table, 49)
-        txn.put(catalog_key_of(table), row.encode())
+        put_all(txn, {catalog_key_of(table): row.encode()})
     assert build(jobs=2) == Progress(70, 70, None)
     assert table.check(db).problems == []
     assert CatalogRow.decode(db.snapshot().get(catalog_key_of(table))).work == {}

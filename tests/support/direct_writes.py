@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from pytikv import TransactionClient
+from pytikv.client.handover import put_all
 from pytikv.model import Table
 from tests.support.table_parts import encoded_row
 
@@ -17,7 +18,7 @@ def write_pairs(db: TransactionClient, pairs: Mapping[bytes, bytes | None]) -> N
             if value is None:
                 txn.delete(key)
             else:
-                txn.put(key, value)
+                put_all(txn, {key: value})
 
 
 def write_row_only(db: TransactionClient, table: Table[Any], *values: Any) -> None:

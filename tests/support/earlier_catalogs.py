@@ -1,5 +1,6 @@
 """Turn a table into one that pytikv 0.1 could have written."""
 
+from pytikv.client.handover import put_all
 from pytikv.model.schema.catalog.row import CatalogRow
 
 
@@ -9,5 +10,5 @@ def remove_schema(db, table):
     with db.begin() as txn:
         row = CatalogRow.decode(txn.get(place.catalog_key))
         row.schema, row.is_automatic = "", False
-        txn.put(place.catalog_key, row.encode())
+        put_all(txn, {place.catalog_key: row.encode()})
         txn.delete(place.schema_key)

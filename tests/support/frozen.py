@@ -15,6 +15,7 @@ import pytest
 import time_machine
 
 import pytikv
+from pytikv.client.handover import put_all
 from pytikv.client.unfinished import RESERVED_PREFIX
 from pytikv.embedded.store import EmbeddedView
 
@@ -75,7 +76,7 @@ def opened(path, folder):
         # Unfinished jobs read at the timestamps of the sample, so the pairs must be older than those.
         with time_machine.travel(WRITTEN - datetime.timedelta(days=1)):
             db = stack.enter_context(_store_in(folder))
-            db.run(lambda txn: txn.batch_put({data(key): data(value) for key, value in sample["pairs"].items()}))
+            db.run(lambda txn: put_all(txn, {data(key): data(value) for key, value in sample["pairs"].items()}))
             # An open snapshot stands for the GC barriers of these jobs, which a sample does not have.
             _held = db.snapshot(db.current_timestamp())
         for name, text in sample["files"].items():

@@ -3,6 +3,7 @@
 import dataclasses
 import json
 
+from pytikv.client.handover import put_all
 from pytikv.client.txn.for_tables.access import backend_of, core_of
 from pytikv.model import Table
 from pytikv.model.schema.catalog.leases import Leases
@@ -34,5 +35,5 @@ def edit_catalog(db, table, edit):
     with db.begin() as txn:
         row = json.loads(txn.get(catalog_key_of(table)))
         edit(row)
-        txn.put(catalog_key_of(table), json.dumps(row).encode())
+        put_all(txn, {catalog_key_of(table): json.dumps(row).encode()})
     Leases.of(backend_of(core_of(db)), catalog_key_of(table)).revoke()

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import re
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from pytikv.errors import InvalidArgument
@@ -18,21 +17,17 @@ RANGE_FINDERS: Final[list[Callable[[], Iterable[tuple[str, bytes, bytes]]]]] = [
 """Functions that return the key ranges of tables, each as the table's name, a start and an end."""
 METADATA_KEYS: Final[dict[bytes, str]] = {}
 """The catalog and schema keys of the declared tables, each with the name of its table."""
-_METADATA: Final = re.compile(rb'\{"(indexes": ?\{|dropped": true\}|format": ?\d+,)')
-"""How pytikv's own values under these keys begin; see docs/reference/table-format.md."""
 DELETE_LISTENERS: Final[list[Callable[[bytes, bytes | None], None]]] = []
 """Functions to call with the start and the end of a range that this process has deleted."""
 
 
-def check_metadata(pairs: Mapping[bytes, bytes]) -> None:
-    """Raise InvalidArgument if one of `pairs` would destroy the catalog or the schema of a declared table."""
-    for key in filter(METADATA_KEYS.__contains__, pairs):
-        # pytikv itself stores metadata, and so does a program that copies all keys.
-        if not _METADATA.match(pairs[key]):
-            raise InvalidArgument(
-                f"the key holds the catalog or the schema of table {METADATA_KEYS.get(key)!r}, so nothing was "
-                "written: give your own keys a prefix that is not the name of a table"
-            )
+def refuse_metadata(keys: Iterable[bytes]) -> None:
+    """Raise InvalidArgument if one of `keys` holds the catalog or the schema of a declared table."""
+    for key in filter(METADATA_KEYS.__contains__, keys):
+        raise InvalidArgument(
+            f"the key holds the catalog or the schema of table {METADATA_KEYS.get(key)!r}, so nothing was written: "
+            "give your own keys a prefix that is not the name of a table. To copy a table, use pytikv copy"
+        )
 
 
 def note_deleted(start: bytes, end: bytes | None) -> None:

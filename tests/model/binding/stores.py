@@ -6,7 +6,7 @@ import datetime
 import msgspec
 import pydantic
 
-from pytikv.client.txn.for_tables.access import backend_of
+from pytikv.client.txn.for_tables.access import backend_of, write_all
 from pytikv.model import Table
 from pytikv.model.binding.binding import rows_of
 from pytikv.model.migrations.runner.catalog_rows import link_of
@@ -57,7 +57,7 @@ async def change_async(db, table, *changes):
 
 async def _store(txn, row, schema):
     await write_schema(txn, row, schema)
-    await txn.put(schema.place.catalog_key, row.encode())
+    await write_all(txn, {schema.place.catalog_key: row.encode()})
 
 
 async def _changing(db, places, store):

@@ -15,6 +15,7 @@ import operator
 import msgspec
 import pytest
 
+from pytikv.client.handover import put_all
 from pytikv.errors import IncompleteWrite, TikvError
 from pytikv.model import (
     Index,
@@ -91,7 +92,7 @@ class World:
         with self.db.begin() as txn:
             now = dict(txn.scan(b"", b"\xff"))
             txn.batch_delete(list(now.keys() - self.pairs.keys()))
-            txn.batch_put({key: value for key, value in self.pairs.items() if now.get(key) != value})
+            put_all(txn, {key: value for key, value in self.pairs.items() if now.get(key) != value})
 
     def address(self):
         return self.Address(town="Rome", zip="000", **({} if self.is_narrow else {"floor": 3}))

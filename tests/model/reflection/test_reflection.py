@@ -17,6 +17,7 @@ from google.protobuf import struct_pb2
 from pyarrow import parquet
 
 from pytikv import WrongType
+from pytikv.client.handover import put_all
 from pytikv.model import Desc, Index, ReflectedTable, RowError, SchemaError, Table, columns
 from pytikv.model.batch import multi_get
 from pytikv.model.bulk import load
@@ -234,7 +235,7 @@ def test_messages_are_read_by_their_descriptor(db, keys, tmp_path):
     # The first release stored only the rows and a catalog row.
     first = Table("region", metapb_pb2.Region, key="id", keys=keys, prefix=b"first")
     with db.begin() as txn:
-        txn.put(first.schema.place.catalog_key, b'{"indexes": {}}')
+        put_all(txn, {first.schema.place.catalog_key: b'{"indexes": {}}'})
         txn.put(row_key_of(first, 7), (b"" if keys == "text" else b"\x03\x00") + region.SerializeToString())
     bare = Table.reflect(db, "region", prefix=b"first")
     assert [metapb_pb2.Region.FromString(row["@protobuf"]) for row in bare.select().iter(db)] == [region]
@@ -254,7 +255,7 @@ def test_text_keys(db, codec):
 @pytest.mark.parametrize("commit", json.loads(SAMPLES.read_text()))
 def test_a_table_of_an_earlier_release_shows_what_it_can(db, commit, tmp_path):
     with db.begin() as txn:
-        txn.batch_put({bytes.fromhex(k): bytes.fromhex(v) for k, v in json.loads(SAMPLES.read_text())[commit].items()})
+        put_all(txn, {bytes.fromhex(k): bytes.fromhex(v) for k, v in json.loads(SAMPLES.read_text())[commit].items()})
     before = everything(db)
     as_json, grouped = Table.reflect(db, "Data-json"), Table.reflect(db, "Data-msgpack")
     assert isinstance(as_json, ReflectedTable)
@@ -274,7 +275,7 @@ def test_a_table_of_an_earlier_release_shows_what_it_can(db, commit, tmp_path):
 def test_a_key_without_a_name_shows_the_type_of_its_values(db):
     with db.begin() as txn:
         pairs = json.loads(SAMPLES.read_text())["e7ed9f8"]
-        txn.batch_put({bytes.fromhex(key): bytes.fromhex(value) for key, value in pairs.items()})
+        put_all(txn, {bytes.fromhex(key): bytes.fromhex(value) for key, value in pairs.items()})
     assert Table.reflect(db, "Data-json").seen_types["@key"] == ["int"]
 
 
@@ -292,7 +293,7 @@ def test_a_missing_table_is_named_with_its_prefix(db):
         Table.reflect(db, "user", prefix="shop/")
     # An earlier test may have left a table `user` with text keys, whose catalog key would be refused.
     gc.collect()
-    db.run(lambda txn: txn.batch_put({b"user_1": b"{}", b"catalog_user": b"prices"}))
+    db.run(lambda txn: put_all(txn, {b"user_1": b"{}", b"catalog_user": b"prices"}))
     for prefix, text in [(b"", "no table 'user':"), (b"shop/", "no table 'user' with the prefix b'shop/':")]:
         with pytest.raises(SchemaError, match=text):
             Table.reflect(db, "user", prefix=prefix)
@@ -315,7 +316,7 @@ def test_a_damaged_row_of_any_version_is_named(db):
     for version in (1, 2):
         table = release(version=version)
         with db.begin() as txn:
-            txn.batch_put({key: value[:-1] for key, value in row_pairs_of(table, table.cls(7)).items()})
+            put_all(txn, {key: value[:-1] for key, value in row_pairs_of(table, table.cls(7)).items()})
         with pytest.raises(RowError, match="the row with the key 7"):
             Table.reflect(db, "user").get(db, 7)
 
@@ -333,7 +334,7 @@ def test_without_a_description_keys_and_indexes_show_the_types_of_their_fields(d
 
 def test_without_a_catalog_the_parts_of_a_key_are_numbered(db):
     table = release(NAME, key=("name", Desc("id")))
-    db.run(lambda txn: txn.batch_put(row_pairs_of(table, table.cls(7, "Ann"))))
+    db.run(lambda txn: put_all(txn, row_pairs_of(table, table.cls(7, "Ann"))))
     bare = Table.reflect(db, "user")
     assert (bare.get(db, ("Ann", 7))["@key2"], bare.seen_types["@key1"], bare.seen_types["@key2"]) == (
         7,

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from pytikv.client.handover import put_all
 from pytikv.codec.tuples import encode
 from pytikv.model import Index, RowError, Table
 from pytikv.model.rows.new_rows import MAX_KEY
@@ -23,7 +24,7 @@ class Note:
 
 def overwrite(db, key, value):
     with db.begin() as txn:
-        txn.put(key, value)
+        put_all(txn, {key: value})
 
 
 @pytest.mark.long(after=1, on_tikv=True)

@@ -16,6 +16,7 @@ import pydantic
 import pytest
 
 import pytikv
+from pytikv.client.handover import put_all
 from pytikv.model import Index, RowError, SchemaError, Table, UniqueViolation, columns
 from pytikv.model.batch import batch, multi_get
 from pytikv.model.bulk import load
@@ -420,7 +421,7 @@ def test_a_table_of_a_released_version(db, commit):
     with db.begin() as txn:
         for key, value in pairs.items():
             # The timestamp of the build must be in the past, whatever the clock of this machine says.
-            txn.put(bytes.fromhex(key), re.sub(r"\d{18}", "1", value).encode("latin-1"))
+            put_all(txn, {bytes.fromhex(key): re.sub(r"\d{18}", "1", value).encode("latin-1")})
     users = Table("user", User, key="id", unique=["email"], index=["city", Index("tags", each="tags")])
     assert users.index_states(db) == {"email": "ready", "city": "ready", "tags": "ready"}
     assert users.by(db.snapshot(), email="b") == User(2, "Oslo", "b", ["s", "t"])

@@ -7,6 +7,7 @@ from uuid import UUID
 
 import pytest
 
+from pytikv.client.handover import put_all
 from pytikv.model import Migrations, RowExists, Table
 from pytikv.model.storage.dispatch import in_client
 from tests.support.direct_writes import write_pairs
@@ -19,7 +20,7 @@ from tests.support.waivers import ignores_wrong_entries
 def db(db):
     with db.begin() as txn:
         for key, value in json.loads(SAMPLES.read_text())["87a67ec4"].items():
-            txn.put(bytes.fromhex(key), bytes.fromhex(value))
+            put_all(txn, {bytes.fromhex(key): bytes.fromhex(value)})
     return db
 
 

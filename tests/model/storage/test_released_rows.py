@@ -7,6 +7,7 @@ import json
 import pytest
 
 import pytikv
+from pytikv.client.handover import put_all
 from tests.support.released_rows import SAMPLES, tables
 
 
@@ -16,7 +17,7 @@ def test_rows_of_a_release(new_place, commit):
     with pytikv.TransactionClient.connect(new_place().url) as db:
         with db.begin() as txn:
             for key, value in json.loads(SAMPLES.read_text())[commit].items():
-                txn.put(bytes.fromhex(key), bytes.fromhex(value))
+                put_all(txn, {bytes.fromhex(key): bytes.fromhex(value)})
         for table, record in tables():
             snapshot = db.snapshot()
             assert table.get(snapshot, 1) == table.by(snapshot, email="a@b") == record

@@ -9,6 +9,7 @@ import uuid
 
 import pytest
 
+from pytikv.client.handover import put_all
 from pytikv.model import Index, SchemaError, Table
 from tests.support.earlier_tables import description_of, remove_schema
 from tests.support.table_parts import catalog_key_of
@@ -36,7 +37,7 @@ def forget(db, table, *members):
         for form in (row["rows"], *row["forms"].values()):
             for member in members:
                 form.pop(member, None)
-        txn.put(catalog_key_of(table), json.dumps(row).encode())
+        put_all(txn, {catalog_key_of(table): json.dumps(row).encode()})
 
 
 ID, NAME, PHOTO = ("id", int), ("name", str), ("photo", str, "")

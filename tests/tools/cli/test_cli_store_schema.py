@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 import pytikv
+from pytikv.client.handover import put_all
 from pytikv.model import RowError
 from tests.model.binding.automatic import sample_0_6 as old
 from tests.model.binding.automatic.tables import pairs
@@ -28,7 +29,7 @@ grouped = old.table(
 def db_0_6(url):
     with pytikv.TransactionClient.connect(url) as db:
         sample = json.loads(Path(old.__file__).with_suffix(".json").read_text())
-        db.run(lambda txn: txn.batch_put({bytes.fromhex(key): bytes.fromhex(value) for key, value in sample.items()}))
+        db.run(lambda txn: put_all(txn, {bytes.fromhex(key): bytes.fromhex(value) for key, value in sample.items()}))
         yield db
 
 

@@ -8,6 +8,7 @@ import uuid
 import pytest
 
 import pytikv
+from pytikv.client.handover import put_all
 from pytikv.client.txn.for_tables.access import core_of
 from pytikv.model import SchemaError, Table
 from pytikv.model.schema.catalog import leases
@@ -169,7 +170,7 @@ def test_drop_refuses_text_entries_that_another_table_shares(db):
     people = Table("person", Person, key="id", unique=["email"], keys="text")
     people.put(db, Person(1, "a"))
     with db.begin() as txn:
-        txn.put(b"catalog_shop", b'{"indexes": {"email_city": "ready"}}')
+        put_all(txn, {b"catalog_shop": b'{"indexes": {"email_city": "ready"}}'})
     with pytest.raises(SchemaError, match=r"was not dropped.*'shop'"):
         drop_stored_table(db, people)
     assert people.select(email="a").first(db) == Person(1, "a")

@@ -11,6 +11,7 @@ from uuid import UUID
 import pytest
 
 import pytikv
+from pytikv.client.handover import put_all
 from pytikv.model import Table
 from tests.model.binding.automatic import sample_0_6
 from tests.support.earlier_catalogs import remove_schema
@@ -89,7 +90,7 @@ def test_a_table_without_a_description_shows_what_is_stored_and_says_so(run, wri
 def test_a_row_that_waits_for_an_upgrade_has_its_version(run, url):
     stored = json.loads(Path(sample_0_6.__file__).with_suffix(".json").read_text())
     with pytikv.connect(url) as db, db.begin() as txn:
-        txn.batch_put({bytes.fromhex(key): bytes.fromhex(value) for key, value in stored.items()})
+        put_all(txn, {bytes.fromhex(key): bytes.fromhex(value) for key, value in stored.items()})
 
     # An interrupted conversion has reached only the first rows.
     rows = run("table", "query", "upgraded", "--field", "id", "--json").json_lines()

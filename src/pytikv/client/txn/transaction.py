@@ -59,7 +59,7 @@ from pytikv.client.txn.state.savepoint import Savepoint
 from pytikv.client.txn.state.sharing.tracker import Tracker
 from pytikv.client.txn.state.task_order import wait_for_token
 from pytikv.errors import ClientClosed, InvalidArgument, KeyExists, Outcome, WriteConflict, format_key
-from pytikv.observe.key_owners import METADATA_KEYS, check_metadata
+from pytikv.observe.key_owners import METADATA_KEYS, refuse_metadata
 from pytikv.types import Timestamp
 
 logger: Final = logging.getLogger("pytikv")
@@ -379,7 +379,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         check_key(key)
         check_value(value)
         if key in METADATA_KEYS:
-            check_metadata({key: value})
+            refuse_metadata([key])
         if not self._lifecycle.token:
             await self._wait()
         with self._lifecycle:
@@ -403,7 +403,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         if any(ttl for _, _, ttl in checked):
             raise InvalidArgument("the pairs of a transaction have no ttl: pass (key, value)")
         writes = {key: value for key, value, _ in checked}
-        check_metadata(writes)
+        refuse_metadata(writes)
         await self._write_all(writes)
         self._note_source(pairs)
 
@@ -456,7 +456,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
             check_key(key)
             check_value(value)
         if key in METADATA_KEYS:
-            check_metadata({key: value})
+            refuse_metadata([key])
         writes = self._writes
         if writes.locks is not None or writes.pipeline is not None or not self._lifecycle.token:
             return False

@@ -19,7 +19,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import for_deleting
+from pytikv.client.txn.for_tables.access import for_deleting, write_all
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.jobs.stored import forget_jobs
 from pytikv.model.errors import SchemaError
@@ -154,7 +154,7 @@ class _Drop(TableJob):
     async def _restore_catalog(self, txn: AsyncTransaction, removed: dict[bytes, bytes]) -> None:
         """Write the `removed` metadata back, because a process has written rows under its cached catalog row."""
         if await txn.get(self._catalog.key) in (None, TOMBSTONE):
-            await txn.batch_put(removed)
+            await write_all(txn, removed)
 
     async def _require_no_rows(self, txn: AsyncTransaction) -> None:
         if not await is_empty(txn, self._row_ranges):

@@ -8,6 +8,7 @@ from typing import Annotated
 import msgspec
 import pytest
 
+from pytikv.client.handover import put_all
 from pytikv.model import SchemaError, Sequence
 from tests.model.binding.automatic import changed_0_6
 from tests.model.binding.automatic.changed_0_6 import RELEASES, made_by, plans, staff
@@ -17,7 +18,7 @@ from tests.model.binding.automatic.tables import dicts, pairs, record, table
 @pytest.fixture(autouse=True)
 def sample(db):
     stored = json.loads(Path(changed_0_6.__file__).with_suffix(".json").read_text())
-    db.run(lambda txn: txn.batch_put({bytes.fromhex(key): bytes.fromhex(value) for key, value in stored.items()}))
+    db.run(lambda txn: put_all(txn, {bytes.fromhex(key): bytes.fromhex(value) for key, value in stored.items()}))
 
 
 FIRST_ROWS = {

@@ -9,6 +9,7 @@ import pytest
 
 import pytikv
 from pytikv.backup import restore
+from pytikv.client.handover import put_all
 from pytikv.model import Index, RowError, SchemaError, Table, UniqueViolation, columns
 from tests.model.binding.automatic import renames_0_6
 from tests.model.binding.automatic import sample_0_6 as old
@@ -22,7 +23,7 @@ TEXT = (str, "")
 
 
 def store(db, stored):
-    db.run(lambda txn: txn.batch_put({bytes.fromhex(key): bytes.fromhex(value) for key, value in stored.items()}))
+    db.run(lambda txn: put_all(txn, {bytes.fromhex(key): bytes.fromhex(value) for key, value in stored.items()}))
 
 
 @pytest.fixture

@@ -9,6 +9,7 @@ import json
 import pytest
 
 from pytikv.backup import restore
+from pytikv.client.handover import put_all
 from pytikv.model import ReferenceViolation, SchemaError, Table
 from pytikv.model.schema.catalog import leases
 from tests.model.binding.automatic.tables import table
@@ -24,7 +25,7 @@ TEXT, NUMBER = (str, ""), (int, 0)
 def db_0_3(db):
     """The default of `plan` was "free", "trial" and "gold" in turn. A release with "reviewed" was accepted."""
     pairs = json.loads(REVIEWS_0_3.read_text())
-    db.run(lambda txn: txn.batch_put({bytes.fromhex(key): bytes.fromhex(value) for key, value in pairs.items()}))
+    db.run(lambda txn: put_all(txn, {bytes.fromhex(key): bytes.fromhex(value) for key, value in pairs.items()}))
     return db
 
 

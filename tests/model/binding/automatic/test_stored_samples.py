@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 import pytikv
+from pytikv.client.handover import put_all
 from pytikv.keys import pack
 from pytikv.model import CheckViolation, Migrations, Ref, RowError, SchemaError, Sequence, Table, UniqueViolation
 from pytikv.model.export import export
@@ -53,10 +54,10 @@ def store_schemas(db, *variables):
     """Run `pytikv table store-schema` for some tables of this module. The command needs a store with a URL."""
     url = "embedded://:memory:sample"
     with pytikv.connect(url) as copy:
-        copy.run(lambda txn: txn.batch_put(pairs(db)))
+        copy.run(lambda txn: put_all(txn, pairs(db)))
         for name in variables:
             command("table", "store-schema", "--tables", f"{__spec__.name}:{name}", "--url", url)
-        db.run(lambda txn: txn.batch_put(pairs(copy)))
+        db.run(lambda txn: put_all(txn, pairs(copy)))
 
 
 # --- the first write --------------------------------------------------------------------------------------------------
@@ -176,7 +177,7 @@ PARENTS, CHILDREN = old.family()
 
 def write_store_schema(db):
     """`pytikv table store-schema` has run on three tables of `sample_0_6.json`."""
-    db.run(lambda txn: txn.batch_put(pairs_of_0_6("renamed", "parent", "child")))
+    db.run(lambda txn: put_all(txn, pairs_of_0_6("renamed", "parent", "child")))
     store_schemas(db, "RENAMED", "PARENTS", "CHILDREN")
 
 
@@ -230,7 +231,7 @@ def write_upgrade(db):
 
     write_all = upgrading.write_all
     row_keys = [row_key_of(old.upgraded(), key) for key in (4, 5)]
-    db.run(lambda txn: txn.batch_put(pairs_of_0_6("upgraded")))
+    db.run(lambda txn: put_all(txn, pairs_of_0_6("upgraded")))
     migrations = Migrations("migrations")
     path = migrations.make([old.upgraded()], "initial")
     function = 'def to_cents(row):\n    return {"id": row["id"], "cents": row["price"] * 100, "photo": row["photo"]}\n'

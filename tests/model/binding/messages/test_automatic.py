@@ -6,6 +6,7 @@ import pickle
 import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
+from pytikv.client.handover import put_all
 from pytikv.model import CheckViolation, Index, SchemaError, Table
 from pytikv.model.binding.automatic.legacy_messages import message_differences, narrower_message_fields
 from pytikv.model.binding.binding import rows_of
@@ -142,7 +143,7 @@ def test_an_index_that_an_earlier_version_has_added_stops_writes_until_it_is_dro
         table.put(db, cls(id=1))
         with db.begin() as txn:
             row = json.loads(txn.get(catalog_key_of(table)))
-            txn.put(catalog_key_of(table), json.dumps(row | {"indexes": {"city": "ready"}}).encode())
+            put_all(txn, {catalog_key_of(table): json.dumps(row | {"indexes": {"city": "ready"}}).encode()})
     with place.connect() as db:
         with pytest.raises(SchemaError, match="has added the index 'city'"):
             table.put(db, cls(id=2))

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 import pytikv
+from pytikv.client.handover import put_all
 from pytikv.errors import InvalidArgument
 from pytikv.model import (
     CheckViolation,
@@ -210,7 +211,7 @@ def test_a_table_without_the_class_uses_no_divergent_index_either(old):
 def test_doctor_names_the_rules(old, run, url, monkeypatch):
     monkeypatch.setattr(examine, "CHECKS", [check for check in examine.CHECKS if check.is_maintenance])
     with pytikv.connect(url) as db:
-        db.run(lambda txn: txn.batch_put(dict(old.snapshot().scan())))
+        db.run(lambda txn: put_all(txn, dict(old.snapshot().scan())))
         checks = run("doctor", "--json", "--timeout", "300").json()["checks"]
     (found,) = [one for check in checks for one in check["findings"] if one["kind"] == "rule_divergent"]
     assert {line.split("'")[1] for line in found["evidence"]} == {*DIVERGENT, *CHECKS, "times", "note", "code"}

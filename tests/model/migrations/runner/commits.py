@@ -1,6 +1,7 @@
 """Observe the commits of a run, and copy the database as it was after one of them."""
 
 import pytikv
+from pytikv.client.handover import put_all
 from pytikv.client.txn.for_tables.access import has_writes
 from pytikv.client.txn.transaction import AsyncTransaction
 
@@ -20,5 +21,5 @@ def at_commits(patch, callback):
 
 def store_with(stored):
     db = pytikv.connect("embedded://:memory:")
-    db.run(lambda txn: txn.batch_put(stored))
+    db.run(lambda txn: put_all(txn, stored))
     return db

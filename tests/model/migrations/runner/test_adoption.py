@@ -8,6 +8,7 @@ from typing import Literal
 
 import pytest
 
+from pytikv.client.handover import put_all
 from pytikv.model import Index, Ref, SchemaError, Table, columns
 from tests.jobs.counting import stored_jobs
 from tests.model.binding import stores
@@ -22,7 +23,7 @@ from tests.support.table_parts import encoded_row, key_ranges_of
 
 
 def store_hex(db, stored):
-    db.run(lambda txn: txn.batch_put({bytes.fromhex(key): bytes.fromhex(value) for key, value in stored.items()}))
+    db.run(lambda txn: put_all(txn, {bytes.fromhex(key): bytes.fromhex(value) for key, value in stored.items()}))
 
 
 def adopt(folder, db, tables):
@@ -101,7 +102,7 @@ def test_the_facts_and_unfinished_jobs_of_0_4(folder, tmp_path, path):
 
 
 def test_text_keys_that_another_program_has_written(folder, db):
-    db.run(lambda txn: txn.batch_put({b"user_1": b'{"id": 1, "email": "a"}', b"idx_email_a": b"1"}))
+    db.run(lambda txn: put_all(txn, {b"user_1": b'{"id": 1, "email": "a"}', b"idx_email_a": b"1"}))
     adopt(folder, db, [users(keys="text", unique=["email"])])
 
 
@@ -223,7 +224,7 @@ def test_entries_without_rows_are_removed(folder, db):
     # A restore that was given up leaves this, because entries sort before the rows and the catalog.
     cls = dataclasses.make_dataclass("User", [("id", int), ("city", str)])
     one = Table("user", cls, key="id", index=["city"])
-    db.run(lambda txn: txn.batch_put({entry.key: entry.value for entry in encoded_row(one, cls(1, "a")).entries}))
+    db.run(lambda txn: put_all(txn, {entry.key: entry.value for entry in encoded_row(one, cls(1, "a")).entries}))
     folder.make([one], "initial")
     folder.apply(db)
     assert one.select(city="a").count(db) == 0

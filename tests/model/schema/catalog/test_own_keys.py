@@ -5,7 +5,7 @@ import gc
 import pytest
 
 import pytikv
-from pytikv.backup import backup, restore
+from pytikv.backup import backup, copy, restore
 from pytikv.keys import pack
 from pytikv.model import Table
 from tests.model.binding.stores import dataclass
@@ -29,20 +29,21 @@ def test_a_write_to_a_metadata_key_is_refused(db, write, pessimistic):
     table.put(db, Member(id=1, email="a"))
     with db.begin(pessimistic=pessimistic) as txn:
         for number in (2, 5, 8):
-            for value in (b"\x89PNG", b'{"format": "png"}', b""):
+            for value in (b"\x89PNG", b'{"format": 1, "name": "a"}', b'{"indexes": {}}', b""):
                 with pytest.raises(pytikv.InvalidArgument, match="catalog or the schema of table 'club-member'"):
                     WRITES[write](txn, pack(("club-member", number)), value)
         assert txn.get(b"other") is None
     assert table.by(db, email="a").id == 1
 
 
-def test_a_program_may_delete_and_copy_all_keys(db):
+def test_deletes_and_copies_pass(db, new_place):
     table = members()
     table.put(db, Member(id=1, email="a"))
-    pairs = dict(db.snapshot().scan())
-    db.run(lambda txn: txn.batch_delete(pairs))
-    db.run(lambda txn: txn.batch_put(pairs))
-    assert table.by(db, email="a").id == 1
+    with new_place("embedded").connect() as target:
+        copy(db, target)
+        assert table.by(target, email="a").id == 1
+    db.run(lambda txn: txn.batch_delete([key for key, _ in txn.scan()]))
+    assert list(db.snapshot().scan()) == []
 
 
 @pytest.mark.parametrize("value", [b"\x89PNG", b'{"name": "Ada"}', b"7"])

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pytikv import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import backend_of
+from pytikv.client.txn.for_tables.access import backend_of, write_all
 from pytikv.model import CheckViolation, RowError, SchemaError, Sequence, Sum, Table, multi_get
 from pytikv.model.migrations import AddCheck, DropCheck, c
 from pytikv.model.schema.catalog.closed_tables import TOMBSTONE
@@ -145,11 +145,11 @@ def test_no_call_uses_its_first_read_if_the_table_was_dropped_during_the_pause()
         for pessimistic in (False, True):
             for call in calls:
                 # The rows stay, so that a call would find them.
-                await db.run(lambda txn: txn.put(catalog_key_of(bookings), TOMBSTONE))
+                await db.run(lambda txn: write_all(txn, {catalog_key_of(bookings): TOMBSTONE}))
                 await rt.sleep(PAUSE_S)
                 with pytest.raises(SchemaError, match="was dropped"):
                     await db.run(call, pessimistic=pessimistic)
-                await db.run(lambda txn: txn.put(catalog_key_of(bookings), stored))
+                await db.run(lambda txn: write_all(txn, {catalog_key_of(bookings): stored}))
                 assert await bookings.get(db, 1) == row
 
     simulate(work)

@@ -4,6 +4,7 @@ import dataclasses
 
 import pytest
 
+from pytikv.client.handover import put_all
 from pytikv.model import Index, SchemaError, Table
 from pytikv.model.storage import registry
 from tests.support.cases import each_value
@@ -63,7 +64,7 @@ def test_tables_that_already_share_an_index_are_read_and_keep_their_entries(db, 
     with db.begin() as txn:
         for key, value in stored(db, b"w/").items():
             if has_catalog or b"catalog_" not in key:
-                txn.put(key.removeprefix(b"w/"), value)
+                put_all(txn, {key.removeprefix(b"w/"): value})
     wallet = declare("wallet", **{kind: ["status"]})
     assert [wallet.select(status=row.status).first(db) for row in rows] == rows
 

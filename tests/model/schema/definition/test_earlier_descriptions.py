@@ -5,6 +5,7 @@ import json
 
 import pytest
 
+from pytikv.client.handover import put_all
 from pytikv.model import SchemaError, Table
 from tests.support.earlier_release import tables
 from tests.support.sample_paths import EARLIER_DESCRIPTIONS
@@ -15,7 +16,7 @@ from tests.support.user_releases import edit_catalog
 def restored(db, monkeypatch):
     monkeypatch.setattr("pytikv.model.table.register", lambda schema: None)
     pairs = json.loads(EARLIER_DESCRIPTIONS.read_text())
-    db.run(lambda txn: txn.batch_put({bytes.fromhex(key): bytes.fromhex(value) for key, value in pairs.items()}))
+    db.run(lambda txn: put_all(txn, {bytes.fromhex(key): bytes.fromhex(value) for key, value in pairs.items()}))
     return db
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from pytikv.client.txn.for_tables.access import write_all
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.migrations.runner.records import END_OF_ADOPTION, TableRecord
 from pytikv.model.migrations.runner.state import State
@@ -135,7 +136,7 @@ class CatalogEdit:
         for schema in self._created.values():
             for ref in schema.refs:
                 await self._link(schema, ref)
-        await self._txn.batch_put({place.catalog_key: row.encode() for place, row in self._rows.items()})
+        await write_all(self._txn, {place.catalog_key: row.encode() for place, row in self._rows.items()})
 
     async def _link(self, schema: StoredSchema, ref: Reference) -> None:
         place, now = parent_of(schema, ref), int(self._txn.start_ts)

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import Reader, backend_of
+from pytikv.client.txn.for_tables.access import Reader, backend_of, write_all
 from pytikv.client.txn.reads.restores import restore_state
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.client.unfinished import RestoreUnfinished
@@ -221,5 +221,5 @@ async def write_state(txn: AsyncTransaction, folder: Folder, old: State, new: St
         # A new database may create and drop a table in one transaction.
         has_new_drop = new.folder.dropped.get(place.name) != old.folder.dropped.get(place.name)
         if place in old.records or (has_new_drop and place not in old.existing):
-            await txn.put(place.catalog_key, TOMBSTONE)
+            await write_all(txn, {place.catalog_key: TOMBSTONE})
             await txn.batch_delete(place.keys_of_migrations)

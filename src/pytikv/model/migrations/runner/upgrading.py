@@ -95,7 +95,7 @@ async def upgrade_rows(db: AsyncTransactionClient, schema: StoredSchema, upgrade
             row.reset(name, MISSING)
         if position is not None:
             row.work[position_name] = max(position, row.work.get(position_name, b""))
-        await txn.put(place.catalog_key, row.encode())
+        await write_all(txn, {place.catalog_key: row.encode()})
 
     async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
         done = b""

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.for_tables.access import Reader, run_alone, snapshot_at
+from pytikv.client.txn.for_tables.access import Reader, run_alone, snapshot_at, write_all
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.schema.catalog.followed import Followed, refuse_followed
 from pytikv.model.schema.catalog.leases import Leases, is_alone, lease
@@ -170,7 +170,7 @@ async def _read(txn: AsyncTransaction, place: TableLocation) -> CatalogRow:
 
 async def _write(txn: AsyncTransaction, place: TableLocation, row: CatalogRow) -> None:
     await refuse_followed(txn, place.name, place.catalog_key)
-    await txn.put(place.catalog_key, row.encode())
+    await write_all(txn, {place.catalog_key: row.encode()})
 
 
 # --- stored links -----------------------------------------------------------------------------------------------------

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import cast
 
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.for_tables.access import Reader
+from pytikv.client.txn.for_tables.access import Reader, write_all
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.errors import SchemaError
 from pytikv.model.schema.catalog.leases import Leases, View
@@ -27,7 +27,7 @@ async def read_schema(reader: Reader, place: TableLocation) -> StoredSchema | No
 
 async def write_schema(txn: AsyncTransaction, row: CatalogRow, schema: StoredSchema) -> None:
     """Store `schema`, and set its digest in `row`. The caller must write the row, and then wait for a lease."""
-    await txn.put(schema.place.schema_key, encode(schema))
+    await write_all(txn, {schema.place.schema_key: encode(schema)})
     row.schema = digest_of(schema)
     row.is_protobuf = schema.codec == "protobuf"
 

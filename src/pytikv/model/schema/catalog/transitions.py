@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import Final
 
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.for_tables.access import OwnTransaction, Reader, snapshot_at
+from pytikv.client.txn.for_tables.access import OwnTransaction, Reader, snapshot_at, write_all
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.codec.tuples import prefix_range
@@ -98,7 +98,7 @@ class Transitions:
                     result = await edit(txn, row)
                     if is_written := row.encode() != before:
                         await refuse_followed(txn, self._declaration.schema.name, self._key)
-                        await txn.put(self._key, row.encode())
+                        await write_all(txn, {self._key: row.encode()})
                 return result
             except WriteConflict, TransactionAborted, CommitUndetermined:
                 if attempt == _ATTEMPTS:
@@ -123,7 +123,7 @@ class Transitions:
             await claim_index_keys(txn, declaration.schema, declaration.forms)
             row = rows.pop(declaration.schema.place)
             for place, other in rows.items():
-                await txn.put(place.catalog_key, other.encode())
+                await write_all(txn, {place.catalog_key: other.encode()})
             return row
         declaration.note(row)
         if declaration.schema.is_text:  # programs that wrote text keys have kept their indexes

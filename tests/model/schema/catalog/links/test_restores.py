@@ -8,6 +8,7 @@ import pytest
 from pytikv import TransactionClient
 from pytikv.backup import PartsLost, backup, copy, restore
 from pytikv.backup.store.writer import Writer
+from pytikv.client.handover import put_all
 from pytikv.model import Ref, SchemaError, Table
 from tests.backup.conftest import make_parts_small
 from tests.backup.following import at_once
@@ -177,7 +178,7 @@ def test_a_copy_takes_no_part_in_the_references_of_the_original(db, tables, tmp_
         restore(tmp_path, db, tables=["user", "post"], rename={"user": "user2", "post": "post2"})
         names, prefix = ("user2", "post2"), b"links/"
     else:
-        db.run(lambda txn: txn.batch_put({b"copy/" + key: value for key, value in txn.scan_prefix(b"links/")}))
+        db.run(lambda txn: put_all(txn, {b"copy/" + key: value for key, value in txn.scan_prefix(b"links/")}))
         names, prefix = ("user", "post"), b"copy/links/"
     parent = Table(names[0], User, key="id", prefix=prefix)
     child = Table(names[1], Post, key="id", prefix=prefix, index=["author"])

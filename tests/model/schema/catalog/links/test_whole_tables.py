@@ -5,6 +5,7 @@ import datetime
 
 import pytest
 
+from pytikv.client.handover import put_all
 from pytikv.model import Desc, Index, Ref, ReferenceViolation, SchemaError, Table, columns
 from pytikv.model.schema.catalog.linking import LinkTransitions
 from pytikv.model.schema.definition.description import RefDescription
@@ -107,7 +108,7 @@ def test_a_reference_moves_to_another_index(db, migrations):
 def test_a_reference_that_its_parent_has_lost_is_announced_again(db, migrations):
     users, posts = filled(db, *release("restrict"))
     row = dataclasses.replace(catalog(db, users), children=set())
-    db.run(lambda txn: txn.put(catalog_key_of(users), row.encode()))
+    db.run(lambda txn: put_all(txn, {catalog_key_of(users): row.encode()}))
     deploy(db, migrations, [users, posts])
     assert (states(db, posts), catalog(db, users).children) == ({"author": True}, {posts.schema.place})
 
