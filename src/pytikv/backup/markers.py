@@ -43,7 +43,7 @@ These keys are also used in the following ways:
 * When `copy --follow` finishes, all saved watch positions for the target become invalid. A watch that is open at that
   moment keeps running.
 * The follower writes `reached` with `txn_source=256`, which hides these writes from watches.
-* Before pytikv deletes a key range, it deletes the notes of all followers whose ranges overlap that range. The missing
+* `unsafe_destroy_range` first deletes the notes of all followers whose ranges overlap its range. The missing
   note tells a follower that it has lost changes.
 * The note of a follower that you have abandoned stays in the cluster. You may delete such a note.
 """

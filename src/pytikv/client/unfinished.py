@@ -15,6 +15,9 @@ if TYPE_CHECKING:
     from pytikv.client.lifetime import Backend
 
 RESERVED_PREFIX: Final = b"\xff\xffpytikv/unfinished/"
+JOB_PREFIX: Final = RESERVED_PREFIX + b"running/"
+RECEIPT_PREFIX: Final = JOB_PREFIX + b"step/"
+"""The receipts of restores and copies. They sort after all keys of jobs."""
 RECORD_PREFIX: Final = RESERVED_PREFIX + b"record/"
 DELETION_NOTE_PREFIX: Final = RECORD_PREFIX + b"~~deleted/"
 """The notes of range deletes. Scans hide them like records, and they sort last, after all records of restores."""

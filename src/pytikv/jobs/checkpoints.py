@@ -55,7 +55,7 @@ from typing import Any, Final, NamedTuple
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader, backend_of, run_own, snapshot_at, write_all
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.client.unfinished import RESERVED_PREFIX
+from pytikv.client.unfinished import JOB_PREFIX
 from pytikv.errors import CommitUndetermined, StorageError, format_key
 from pytikv.jobs.errors import JobCancelled, JobFinished, JobTakenOver
 from pytikv.jobs.parts import JobPart, Record
@@ -170,7 +170,7 @@ class Directory(NamedTuple):
 
 
 # These keys sort after the markers and records of restores, so catalog changes and leases do not scan over them.
-RESERVED: Final = Directory(RESERVED_PREFIX + b"running/")
+RESERVED: Final = Directory(JOB_PREFIX)
 """The directory of all jobs without `once=True`. Backups and copies leave it out."""
 
 

@@ -17,19 +17,19 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from pytikv.backup.format.parts import Block
-from pytikv.backup.markers import MARKER_PREFIX, RESERVED, State, Unfinished, hash_of, state_of
+from pytikv.backup.markers import RESERVED, State, Unfinished, hash_of, state_of
 from pytikv.backup.spans import Span, joined, of_kind
 from pytikv.backup.store.marking import Markers
 from pytikv.backup.store.stores import Store, delete_first, edge_key, with_retries
 from pytikv.client.arguments import prefix_end
 from pytikv.client.handover import are_unchanged
 from pytikv.client.txn.reads.unchanged import Seen
+from pytikv.client.unfinished import RECEIPT_PREFIX
 from pytikv.jobs import checkpoints
 from pytikv.jobs.parts import JobPart
 
 DIGEST_RANGE: Final = 1 << 63
 
-_PREFIX: Final = MARKER_PREFIX + b"running/step/"
 _KEY_BYTES: Final = 1024
 """A receipt's key includes at most this much of the step's first key. A collision only loses a receipt."""
 _PAGE: Final = 256
@@ -133,7 +133,7 @@ def _written(part: JobPart) -> Written:
 
 
 def _head_of_spans(marker: Unfinished) -> bytes:
-    return _PREFIX + hash_of(marker.spans) + b"/"
+    return RECEIPT_PREFIX + hash_of(marker.spans) + b"/"
 
 
 def caught_up(store: Store, marker: Unfinished) -> Unfinished:

@@ -51,7 +51,7 @@ def test_the_keys_go_in_steps_and_their_history_stays(db, place, monkeypatch):
 @pytest.mark.long(after=2, on_tikv=True)
 def test_reserved_keys_stay_unless_the_range_begins_among_them(db):
     notes = {DELETION_NOTE_PREFIX + b"1": b"{}"}
-    reserved = {RESERVED_PREFIX + name: b"{}" for name in (b"marker", b"record/1", b"running/1")} | notes
+    reserved = {RESERVED_PREFIX + name: b"{}" for name in (b"marker", b"record/1", b"running/step/1")} | notes
     put(db, {b"a": b"1", **reserved, b"\xff" * 9: b"2"})
     db.delete_range(None, None)
     assert (db.snapshot().get(b"a"), stored(db, RESERVED_PREFIX)) == (None, reserved)

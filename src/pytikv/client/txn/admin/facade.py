@@ -138,8 +138,9 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
         error, a part of the range may be deleted. Repeat the call for the rest. `on_progress` is called after each
         transaction, with the number of deleted keys in `items`.
 
-        pytikv's reserved keys stay, unless the range begins among them. To delete a range atomically, use the
-        transaction's `delete_range`. To empty a table, use `truncate`, which also resets the table's unfinished jobs.
+        pytikv's reserved keys stay, unless the range begins among them. Deleting all keys also resets unfinished jobs.
+        To empty one table, use `truncate`, which resets the table's jobs. To delete a range atomically, use the
+        transaction's `delete_range`.
 
         Raises InvalidArgument if `end` is empty or below `start`, or if the range overlaps the keys of a TiDB that uses
         the cluster.

@@ -33,7 +33,7 @@ from pytikv.client.txn.retries.attempts import Attempts
 from pytikv.client.txn.retries.loop import run_retried
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.client.unfinished import DELETION_NOTE_PREFIX, RESERVED_PREFIX
+from pytikv.client.unfinished import DELETION_NOTE_PREFIX, JOB_PREFIX, RECEIPT_PREFIX, RESERVED_PREFIX
 from pytikv.codec import memcomparable
 from pytikv.codec.api import prefix_end
 from pytikv.errors import ClientClosed, InvalidArgument, Outcome, ServerError, TikvError, format_key
@@ -110,6 +110,9 @@ async def delete_range(
         await RangeTask(backend, *codec.encode_range(start, end), step, on_progress=on_progress).run()
     finally:
         note_deleted(start, end)
+    if start <= _FIRST_KEY and (not end or end > JOB_PREFIX):
+        # All rows are gone. A job that kept its progress would skip the rows that are loaded next.
+        await delete_range(backend, JOB_PREFIX, RECEIPT_PREFIX, attempts=attempts, **given)
 
 
 async def _after_last_key(backend: TxnBackend, start: bytes, end: bytes) -> bytes:
