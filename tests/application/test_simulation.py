@@ -116,6 +116,7 @@ def test_the_command_stops_when_its_cpu_time_is_used(monkeypatch, capsys):
 
 
 def test_the_truth_shares_no_code_with_pytikv():
-    sources = [path.read_text() for path in Path(__file__).parent.glob("*/*.py")]
+    folders = [Path(__file__).with_name(name) for name in ("truth", "workload")]
+    sources = [path.read_text() for folder in folders for path in folder.glob("*.py")]
     imported = set(re.findall(r"(?m)^ *(?:from|import) (pytikv|tests\.\w+(?:\.\w+)?)", "".join(sources)))
     assert imported == {"tests.application.truth", "tests.application.workload"}

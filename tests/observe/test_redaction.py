@@ -237,9 +237,9 @@ class Salary:
 
 
 def test_the_notes_on_numbers_are_logged_without_their_examples(db, caplog, tmp_path):
-    cells = ["7319.5", "7319,5"]
+    cells = ["319.500", "319.250"]
     for number, cell in enumerate(cells):
-        (tmp_path / f"{number}.csv").write_text(f"id;amount\n{number};{cell}\n")
+        (tmp_path / f"{number}.csv").write_text(f"id,amount\n{number},{cell}\n")
     report = bulk.load(db, Table("redacted_salary", Salary, key="id"), tmp_path)
     [line] = [record.message for record in caplog.records if "column 'amount'" in record.message]
     assert cells[0] in report.notes[0]

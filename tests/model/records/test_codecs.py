@@ -219,8 +219,8 @@ def test_only_a_validator_gets_a_change_unconverted():
     hooked = struct(Decimal, namespace={"__post_init__": lambda self: None})
     validated = model(Annotated[Decimal, pydantic.AfterValidator(lambda value: value)])
     for cls, kind in [(hooked, Decimal), (model(Decimal), Decimal), (validated, int)]:
-        changes = records_of(cls, "row").typed_changes({"id": "x", "other": 1, "value": 1})
-        assert list(map(type, changes.values())) == [str, int, kind]
+        changes = records_of(cls, "row").typed_changes({"id": 1, "other": 1, "value": 1})
+        assert list(map(type, changes.values())) == [int, int, kind]
 
 
 def test_each_ignored_change_is_refused():

@@ -103,8 +103,11 @@ def test_an_own_model_validate_is_called(db):
             seen.append(obj)
             return super().model_validate(obj)
 
-    seen = []
-    assert Table("model", Model, key="id").put(db, Model(id=1)) == Model(id=1)
+    seen, models = [], Table("model", Model, key="id")
+    # The write that stores the schema validates its record twice.
+    models.put(db, Model(id=0))
+    seen.clear()
+    assert models.put(db, Model(id=1)) == Model(id=1)
     assert seen == [{"id": 1}]
 
 

@@ -23,7 +23,7 @@ class Post:
     ],
 )
 def test_an_update_skips_a_row_without_entries(db, index, keys, change):
-    posts = Table("post", Post, key="id", index=[index], keys=keys)
+    posts = Table(f"post-{keys}", Post, key="id", index=[index], keys=keys)
     posts.put_many(db, [Post(1, ["a"]), Post(2, ["b"])])
     txn = db.begin(isolation="SI", pessimistic=True)
     posts.update(db, 2, **change)

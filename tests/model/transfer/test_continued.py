@@ -113,7 +113,7 @@ class Line:
 
 def test_a_continued_load_takes_the_default_id_in_its_first_row_for_an_id(db, tmp_path):
     lines = Table("continued_line", Line, key="id", ids=Sequence("continued_line"))
-    rows, options = [Line(5), Line(0)], {"checkpoint": tmp_path / "state", "max_bytes": 1}
+    rows, options = [{"id": 5}, {"id": 0}], {"checkpoint": tmp_path / "state", "max_bytes": 1}
     with pytest.raises(Stop):
         load(db, lines, rows, on_progress=stop_at(1), **options)
     assert (load(db, lines, rows, **options).rows, lines.get(db, 0)) == (1, Line(0))

@@ -51,6 +51,8 @@ def test_garbage_is_collected_beside_the_watches(monkeypatch):
 
 def test_lost_history_is_reported(monkeypatch):
     monkeypatch.setattr(watch_simulation, "_LAST_COLLECTION", 1.0)
+    # A consumer that is back before the collection loses nothing.
+    monkeypatch.setattr(watch_simulation, "_OUTAGES_S", (5.0,))
     outcome = short_run(0, CALM, keeps=False, handle_seconds=0.5)
     assert outcome.ok, outcome.describe()
     assert outcome.counts()["losses of history"] > 0
