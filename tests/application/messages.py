@@ -7,7 +7,7 @@ import re
 from collections.abc import Mapping, MutableSequence
 from typing import Any
 
-from pytikv.model.records.fields import message_values
+from pytikv.model.records.kinds.protobuf.dicts import message_values
 
 _EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 

@@ -1,6 +1,7 @@
 """Only `model/records/kinds/` asks for the kind of a table's records.
 
-Other code calls the adapter, reads one of its attributes, or asks the codec.
+Other code calls the adapter, reads one of its attributes, or asks the codec. For a nested class, it asks
+`library_of`.
 """
 
 import dataclasses
@@ -24,22 +25,7 @@ ASKS = re.compile(
     | \bis_(?:model|message|pydantic_dataclass)\([\w.]*(?:records|table)\.cls\)""",
     re.VERBOSE,
 )
-TESTS_A_CLASS = re.compile(r"\bis_(?:model|message|pydantic_dataclass)\(")
-READERS_OF_CLASSES = {
-    "model/formats/arrow/shapes.py",
-    "model/formats/conversion/extended_json.py",
-    "model/formats/conversion/field_mapping.py",
-    "model/formats/conversion/name_matching.py",
-    "model/formats/conversion/nested_fields.py",
-    "model/formats/conversion/text_values.py",
-    "model/records/bodies.py",
-    "model/records/equality.py",
-    "model/records/hints.py",
-    "model/records/plain.py",
-    "model/records/values.py",
-    "model/schema/definition/hints.py",
-}
-"""The modules that walk through classes, which may be of any kind and have no adapter. The list may only shrink."""
+TESTS_A_CLASS = re.compile(r"\bis_(?:model|message|pydantic_dataclass)[(,]")
 
 
 @pytest.fixture(scope="module")
@@ -53,15 +39,15 @@ def test_no_other_code_asks_for_the_kind(sources):
     assert {name: found for name, text in sources.items() if (found := ASKS.findall(text))} == {}
 
 
-def test_only_the_listed_modules_test_for_the_library_of_a_class(sources):
-    assert {name for name, text in sources.items() if TESTS_A_CLASS.search(text)} == READERS_OF_CLASSES
+def test_no_other_code_tests_for_the_library_of_a_class(sources):
+    assert {name for name, text in sources.items() if TESTS_A_CLASS.search(text)} == set()
 
 
 @pytest.mark.parametrize(
     "line",
     [
         'if self._records.kind != "protobuf":',
-        "from pytikv.model.records.kinds.views import kind_of, view_of",
+        "from pytikv.model.records.kinds.views import Annotations, kind_of",
         "if isinstance(rows.records, MessageRecords):",
         'if name in ("dataclass", "struct"):',
         "if is_model(self.records.cls):",

@@ -19,6 +19,8 @@ PYDANTIC_EXTRAS: Final = "__pydantic_extra__"
 """The attribute of a model's instance with the members that its class does not declare: a dict or None."""
 PYDANTIC_PRIVATE: Final = "__pydantic_private__"
 """The attribute of a model's instance with the values of its private attributes: a dict or None."""
+PYDANTIC_COMPLETE: Final = "__pydantic_complete__"
+"""The attribute of each class for which pydantic builds a schema."""
 
 pydantic_extras: Final[Callable[[Any], Any]] = attrgetter(PYDANTIC_EXTRAS)
 pydantic_private: Final[Callable[[Any], Any]] = attrgetter(PYDANTIC_PRIVATE)
@@ -71,7 +73,7 @@ def pydantic_config(cls: Any) -> dict[str, Any] | None:
 
 def has_pydantic_schema(cls: Any) -> bool:
     """Tell whether pydantic builds a schema for a class. It may not be complete yet."""
-    return hasattr(cls, "__pydantic_complete__")
+    return hasattr(cls, PYDANTIC_COMPLETE)
 
 
 def is_pydantic_complete(cls: Any) -> bool:

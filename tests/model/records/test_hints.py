@@ -24,9 +24,10 @@ import pydantic
 from google.protobuf import descriptor_pb2
 
 from pytikv.model.records import hints
-from pytikv.model.records.fields import classes_of, has_records, is_flat, property_of
+from pytikv.model.records.fields import classes_of, has_records, is_flat, property_of, view_of
 from pytikv.model.records.kinds.allowlists import _is_read_method, has_plain_defaults, runs_code
-from pytikv.model.records.kinds.views import kind_of, view_of
+from pytikv.model.records.kinds.pydantic.aliases import accepts_aliases, input_names
+from pytikv.model.records.kinds.views import kind_of
 from pytikv.model.records.nested_defaults import class_defaults, storing_defaults
 from pytikv.model.records.renames import names_for, resolved, to_fields
 
@@ -99,9 +100,9 @@ def test_the_names_that_a_model_reads():
         (choices("x", path("b", 0)), {"x": "a"}, False),
     ]:
         cls = aliased(alias)
-        assert (hints.input_names(cls), hints.accepts_aliases(cls)) == ({"a": "a", "b": "b", **further}, accepted)
+        assert (input_names(cls), accepts_aliases(cls)) == ({"a": "a", "b": "b", **further}, accepted)
     assert hints.aliases_of(aliased("a")) == {}
-    assert not hints.accepts_aliases(pydantic.create_model("Outer", rows=list[aliased("b")]))
+    assert not accepts_aliases(pydantic.create_model("Outer", rows=list[aliased("b")]))
 
 
 def test_each_record_gets_its_own_default():

@@ -14,8 +14,8 @@ import pydantic
 import pytest
 
 from pytikv.model import RowError, Table
+from pytikv.model.records.fields import view_of
 from pytikv.model.records.kinds import records_of
-from pytikv.model.records.kinds.views import view_of
 from tests.support.table_parts import bound_table
 
 

@@ -16,8 +16,8 @@ from pydantic import BeforeValidator, PlainSerializer
 
 from pytikv.model import RowError, SchemaError
 from pytikv.model.records.codecs import RowCodec
+from pytikv.model.records.fields import view_of
 from pytikv.model.records.kinds import records_of
-from pytikv.model.records.kinds.views import view_of
 from pytikv.proto import metapb_pb2 as metapb
 
 

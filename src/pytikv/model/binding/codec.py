@@ -27,10 +27,11 @@ from pytikv.model.records.bodies import Body, body_of
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.fields import Field as ClassField
-from pytikv.model.records.hints import class_of, is_model, reachable
+from pytikv.model.records.fields import view_of
+from pytikv.model.records.hints import class_of, reachable
 from pytikv.model.records.kinds.pydantic.dropped_keys import may_have_extras
 from pytikv.model.records.kinds.pydantic.schemas import settings_of
-from pytikv.model.records.kinds.views import view_of
+from pytikv.model.records.libraries import library_of
 from pytikv.model.records.renames import resolved
 from pytikv.model.schema.definition.field_types import LIMITS
 from pytikv.model.schema.definition.fields import Field
@@ -382,7 +383,7 @@ def open_records(records: Records[Any], fit: Fit) -> list[RecordFit]:
     found = records_within(record for field in untyped for record in field.records)
     if may_have_extras(records.cls):
         # A dataclass or a typed dict takes the setting of the model around it.
-        models = filter(is_model, reachable(records.cls))
+        models = [arm for arm in reachable(records.cls) if library_of(arm).has_form]
         closed = {model.__name__ for model in models if model.model_config.get("extra") != "allow"}
         found += [record for record in records_within(nested_in(fit)) if record.declared.name not in closed]
     return found

@@ -21,3 +21,6 @@ For `users.insert(txn, User(id=1, email="a@b.c"))`, the modules work as follows:
 3. `bodies` encodes the fields, through `plain` and `kinds.pydantic`, and `framing` adds the frame.
 4. A read reverses step 3. An update uses `merging`, to preserve members that only another release knows.
 """
+
+# It registers the `libraries`, which the other modules ask about nested classes.
+from pytikv.model.records import kinds as kinds

@@ -6,7 +6,7 @@ import contextlib
 import functools
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
 
 from google.protobuf.message import DecodeError, EncodeError, Message
 
@@ -14,13 +14,10 @@ from pytikv.introspection.libraries import is_root_model
 from pytikv.model.errors import SchemaError, explained
 from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import Field
-from pytikv.model.records.hints import HIDDEN_TYPE, is_pydantic_dataclass, member_hints
+from pytikv.model.records.hints import HIDDEN_TYPE, member_hints
+from pytikv.model.records.libraries import RecordForm, library_of
 from pytikv.model.records.nested_defaults import storing_defaults
 from pytikv.model.records.renames import resolved, stored_renames, with_old_names
-
-if TYPE_CHECKING:
-    from pytikv.model.records.kinds.pydantic.values import ModelForm
-
 
 _Decoders = tuple[Callable[[bytes], Any], dict[str, Callable[[bytes], Any]]]
 """The decoder of whole records, and one for each field."""
@@ -141,11 +138,10 @@ class _MapBody[R](Body[R]):
             self.encode_whole = storing_defaults(records.cls, plain.encode_quickly)
 
     def _decoders(self) -> _Decoders:
-        from pytikv.model.records.kinds.pydantic.dataclasses import builder_of
-
         decoder, cls = self._plain.stored_decoder, self._records.cls
         of_fields = {name: decoder(field.hint) for name, field in self._records.fields.items()}
-        if not is_pydantic_dataclass(cls):
+        restore = library_of(cls).restorer(cls)
+        if restore is None:
             return decoder(cls), of_fields
         untyped = decoder(Any)
 
@@ -157,11 +153,11 @@ class _MapBody[R](Body[R]):
                 except ValueError:
                     # A validator may convert an older form of the value. Otherwise pydantic reports it.
                     values[name] = untyped(raw)
-            return builder_of(cls).restore(values)
+            return restore(values)
 
         return validated, of_fields
 
-    def _model_decoders(self, form: ModelForm) -> _Decoders:
+    def _model_decoders(self, form: RecordForm) -> _Decoders:
         cls: Any = self._records.cls
         decode, is_json = self._plain.stored_decoder(Any, cls), self._plain.is_json
         of_fields = {name: self._plain.stored_decoder(Any, one.hint) for name, one in self._records.fields.items()}

@@ -25,8 +25,6 @@ from typing import Any, Final, NamedTuple
 
 from pytikv._support.dates import datetime
 from pytikv.introspection.libraries import (
-    PYDANTIC_EXTRAS,
-    PYDANTIC_PRIVATE,
     is_root_model,
     pydantic_extras,
     pydantic_private,
@@ -35,7 +33,6 @@ from pytikv.model.records.hints import (
     arms,
     class_of,
     dataclass_fields,
-    is_model,
     is_record,
     member_hints,
     per_class,
@@ -43,6 +40,7 @@ from pytikv.model.records.hints import (
     stored_value,
     unstored_fields,
 )
+from pytikv.model.records.libraries import library_of
 
 _SEQUENCES: Final = (list, tuple, deque)
 _UNORDERED: Final = (*_SEQUENCES, set, frozenset)
@@ -65,7 +63,8 @@ class Comparer:
 
     def __init__(self, cls: type) -> None:
         self.hints = member_hints(cls)
-        self._is_model = is_model(cls)
+        library = library_of(cls)
+        self._is_validated = library.has_form
         fields, unstored = dataclass_fields(cls), unstored_fields(cls)
         self._private = [one.name for one in fields if one.compare and one.name in unstored]
         self._recomputed = {one.name for one in fields if not one.compare and hasattr(cls, "__post_init__")}
@@ -74,7 +73,7 @@ class Comparer:
         self._nested = {name: hint for name, hint in self.hints.items() if _eq_may_ignore_parts(hint)}
         simple = [name for name in self.hints if name not in self._nested]
         self._simple = _getter(simple)
-        hidden = [PYDANTIC_EXTRAS, PYDANTIC_PRIVATE] if self._is_model else self._private
+        hidden = library.hidden_members or self._private
         self._all_but_nested = _getter([*simple, *hidden])
         self._comparers: dict[type, Comparer] = {}
 
@@ -83,7 +82,7 @@ class Comparer:
         try:
             old, new = self._all_but_nested(given), self._all_but_nested(back)
             # pydantic also converts between values that are equal, such as True and 1.
-            if old != new or (self._is_model and list(map(type, old)) != list(map(type, new))):
+            if old != new or (self._is_validated and list(map(type, old)) != list(map(type, new))):
                 return False
             for name in self._nested:
                 if not self._is_equal_part(getattr(given, name), getattr(back, name)):
@@ -119,7 +118,7 @@ class Comparer:
                 continue
             if name not in self._recomputed or not _is_replaced_by_hook(back, name, old):
                 return Change(name, old, new)
-        if self._is_model and (pydantic_extras(given) or pydantic_private(given)):
+        if self._is_validated and (pydantic_extras(given) or pydantic_private(given)):
             return _undeclared_change(given, back)
         if self._private:
             old, new = ({name: getattr(one, name, None) for name in self._private} for one in (given, back))

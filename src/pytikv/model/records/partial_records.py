@@ -11,9 +11,8 @@ import typing
 from collections.abc import Mapping
 from typing import Any
 
-from pytikv.model.records.fields import ClassView
+from pytikv.model.records.fields import ClassView, view_of
 from pytikv.model.records.hints import arms, class_of, is_record
-from pytikv.model.records.kinds.views import view_of
 
 
 class PartialRecord:

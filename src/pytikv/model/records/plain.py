@@ -27,20 +27,8 @@ import msgspec
 from pytikv._support.dates import datetime, unfrozen
 from pytikv.introspection.libraries import is_root_model
 from pytikv.model.records.decoders import convert, new_decoder
-from pytikv.model.records.hints import (
-    arms,
-    class_of,
-    is_a,
-    is_model,
-    is_pydantic_dataclass,
-    is_record,
-    member_hints,
-    per_class,
-    reachable,
-    stored_hints,
-)
-from pytikv.model.records.kinds.pydantic.dataclasses import with_validated
-from pytikv.model.records.kinds.pydantic.values import ModelForm, cached_form, pydantic_reader
+from pytikv.model.records.hints import arms, class_of, is_a, is_record, member_hints, per_class, reachable, stored_hints
+from pytikv.model.records.libraries import Convert, RecordForm, library_of
 
 _TEXTS: Final = (
     *(pathlib.PurePath, ipaddress.IPv4Address, ipaddress.IPv6Address),
@@ -50,16 +38,17 @@ _TEXTS: Final = (
 _NAN_TEXTS: Final = {"nan": "NaN", "inf": "Infinity", "-inf": "-Infinity"}
 
 
-def model_form(cls: Any, is_nested: bool) -> ModelForm:
-    """Return the cached `ModelForm`, which converts the pydantic model `cls` to and from its stored map."""
-    return cached_form(cls, is_nested, to_plain)
+def record_form(cls: Any) -> RecordForm | None:
+    """Return the converter of a table's class, or None if msgspec decodes that class."""
+    library = library_of(cls)
+    return library.form(cls, False, to_plain) if library.has_form else None
 
 
 def to_plain(value: Any) -> Any:
     """Convert a value that msgspec cannot encode to one that it can. This is the `enc_hook`. Raises TypeError."""
     kind: type = type(value)
-    if is_model(kind):
-        return model_form(kind, True).dump(value)
+    if (library := library_of(kind)).has_form:
+        return library.form(kind, True, to_plain).dump(value)
     if value is None or isinstance(value, (bool, tuple, frozenset)):
         raise TypeError(f"values of type {kind.__name__} cannot be the keys of a map")
     if isinstance(value, _TEXTS):
@@ -90,8 +79,8 @@ class Plain:
         self.library: Any = msgspec.json if codec == "json" else msgspec.msgpack
         self.is_json = codec == "json"
         self._cls = cls
-        self._has_validators = _has_pydantic_dataclass(cls)
-        self._pydantic_reader = functools.cache(functools.partial(pydantic_reader, to_plain, is_json=self.is_json))
+        self._validate = _validator_within(cls)
+        self._reader = functools.cache(functools.partial(_reader, is_json=self.is_json))
         self.encode_unsorted: Callable[[Any], bytes] = self.library.Encoder(enc_hook=to_plain).encode
         self.encode_quickly: Callable[[Any], bytes] = self._encode_slowly
         """Like `encode`, but raises TypeError for map keys that are not strings and for unsortable set elements."""
@@ -119,8 +108,8 @@ class Plain:
         """Return a function that decodes values of a type. Raises TypeError if msgspec does not support the type."""
         hook = functools.partial(self._from_plain, is_stored=is_stored)
         decode = new_decoder(self.library, hint, dec_hook=hook, strict=strict)
-        if self._has_validators and _has_pydantic_dataclass(hint):
-            return lambda body: with_validated(decode(body))
+        if self._validate and (validate := _validator_within(hint)):
+            return lambda body: validate(decode(body))
         return decode
 
     def stored_decoder(self, hint: Any, declared: Any = None) -> Callable[[Any], Any]:
@@ -137,8 +126,8 @@ class Plain:
         cls = class_of(hint)
         if cls is not None and issubclass(cls, _TEXTS) and isinstance(found, str):
             return cls(found)
-        if hasattr(cls, "__get_pydantic_core_schema__"):
-            return self._pydantic_reader(hint, is_stored)(found)
+        if hasattr(cls, "__get_pydantic_core_schema__") and (read := self._reader(hint, is_stored)):
+            return read(found)
         if cls is not None and issubclass(cls, str) and isinstance(found, str):
             return cls(found)
         return found
@@ -146,13 +135,13 @@ class Plain:
     def convert(self, found: Any, hint: Any, *, strict: bool = True) -> Any:
         """Convert the decoded or partly decoded value `found` to the type `hint`."""
         value = convert(found, hint, dec_hook=self._from_plain, strict=strict)
-        if self._has_validators:
-            return with_validated(value)
+        if self._validate:
+            return self._validate(value)
         return value
 
     def never_stored(self, name: str, hint: Any) -> str:
         """Describe which values of the field `name` this codec can never store. Empty if there are none."""
-        if is_model(self._cls) and model_form(self._cls, False).is_custom(name):
+        if (form := record_form(self._cls)) and form.is_custom(name):
             return ""
         for arm in reachable(hint):
             if self.is_json and is_a(arm, Mapping) and typing.get_args(arm):
@@ -165,8 +154,13 @@ class Plain:
         return ""
 
 
-def _has_pydantic_dataclass(hint: Any) -> bool:
-    return any(is_pydantic_dataclass(class_of(arm)) for arm in reachable(hint))
+def _validator_within(hint: Any) -> Convert | None:
+    """Return the function that runs the validators that msgspec skips in values of a type, if there are any."""
+    return next(filter(None, (library_of(class_of(arm)).validator() for arm in reachable(hint))), None)
+
+
+def _reader(hint: Any, is_stored: bool, *, is_json: bool) -> Convert | None:
+    return library_of(class_of(hint)).reader(hint, to_plain, is_stored=is_stored, is_json=is_json)
 
 
 def _rebuilt(value: Any, order: Callable[[Any], Any] | None, number: Callable[[float], Any]) -> Any:
@@ -187,7 +181,7 @@ def _rebuilt(value: Any, order: Callable[[Any], Any] | None, number: Callable[[f
             return sorted(map(visit, part), key=order)
         if isinstance(part, (list, tuple, set, frozenset, collections.deque)):
             return list(map(visit, part))
-        if is_model(type(part)) or hasattr(part, "get_secret_value"):
+        if library_of(type(part)).has_form or hasattr(part, "get_secret_value"):
             return visit(to_plain(part))
         if not is_record(type(part)):
             return part
@@ -213,16 +207,16 @@ def has_nan(value: Any) -> bool:
 
 def _unsupported_class(owner: Any, name: str, hint: Any, seen: set[Any]) -> str:
     """Return the name of an unsupported class within the field `name` of `owner`, or an empty string."""
-    if is_model(owner):
-        found = model_form(owner, False).foreign_class(name)
-        models = [cls for arm in reachable(hint) if is_model(cls := class_of(arm))]
+    classes: list[Any]
+    if form := record_form(owner):
+        found = form.foreign_class(name)
+        classes = list(map(class_of, reachable(hint)))
     else:
-        custom = list(_custom_classes(msgspec.inspect.type_info(hint), set()))
-        unknown = (cls for cls in custom if not issubclass(cls, (*_TEXTS, str)) and cls is not object)
+        classes = list(_custom_classes(msgspec.inspect.type_info(hint), set()))
+        unknown = (cls for cls in classes if not issubclass(cls, (*_TEXTS, str)) and cls is not object)
         found = next((cls.__name__ for cls in unknown if not hasattr(cls, "__get_pydantic_core_schema__")), "")
-        models = list(filter(is_model, custom))
-    for model in models:
-        if not found and model not in seen:
+    for model in classes:
+        if not found and library_of(model).has_form and model not in seen:
             seen.add(model)
             found = next(
                 filter(None, (_unsupported_class(model, *member, seen) for member in member_hints(model).items())), ""

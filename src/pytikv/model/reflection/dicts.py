@@ -9,10 +9,10 @@ import msgspec
 
 from pytikv.model.errors import explained, read_only
 from pytikv.model.records.bodies import REFUSALS, Body
-from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.fields import ClassView, Field, classes_of
 from pytikv.model.records.framing import BODY
+from pytikv.model.records.kinds.allowlists import AllowlistedRecords
 from pytikv.model.records.kinds.protobuf.dicts import dict_of
 from pytikv.model.records.kinds.protobuf.unknown_fields import has_unknown
 from pytikv.model.records.renames import resolved
@@ -25,7 +25,7 @@ Translate = Callable[[Row], Row]
 """Applies a stored schema to the members of a row: adds stored defaults, and removes dropped fields."""
 
 
-class DictRecords(Records[Row]):
+class DictRecords(AllowlistedRecords[Row]):
     """Gives access to the fields of rows that are dicts. A row may lack fields, and may have additional members."""
 
     is_reflected = True

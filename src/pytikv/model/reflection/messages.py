@@ -11,11 +11,11 @@ from collections.abc import Mapping
 from typing import Any
 
 from pytikv.model.binding.message_merging import Purger
+from pytikv.model.records.fields import view_of
 from pytikv.model.records.framing import BODY
 from pytikv.model.records.kinds.protobuf.dicts import with_dicts
 from pytikv.model.records.kinds.protobuf.records import MessageRecords
 from pytikv.model.records.kinds.protobuf.unknown_fields import has_unknown
-from pytikv.model.records.kinds.views import view_of
 from pytikv.model.schema.definition.description import Description
 from pytikv.model.schema.definition.fields import Record
 from pytikv.model.schema.definition.message_types import message_class

@@ -12,9 +12,8 @@ import typing
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, Final
 
-from pytikv.model.records.fields import classes_of
+from pytikv.model.records.fields import classes_of, view_of
 from pytikv.model.records.hints import aliased, arms, arms_but_none, class_of, is_a, reachable
-from pytikv.model.records.kinds.views import view_of
 from pytikv.model.records.values import is_text_of_pydantic
 from pytikv.model.schema.definition.source import is_plain_name
 

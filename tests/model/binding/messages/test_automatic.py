@@ -10,7 +10,7 @@ from pytikv.client.handover import put_all
 from pytikv.model import CheckViolation, Index, SchemaError, Table
 from pytikv.model.binding.automatic.legacy_messages import message_differences, narrower_message_fields
 from pytikv.model.binding.binding import rows_of
-from pytikv.model.records.kinds.views import view_of
+from pytikv.model.records.fields import view_of
 from pytikv.model.schema.definition.declared import schema_of
 from pytikv.model.schema.definition.description import Description
 from pytikv.model.schema.definition.message_types import described

@@ -16,7 +16,8 @@ from pytikv.errors import InvalidArgument
 from pytikv.files.csv_layout import letters_of
 from pytikv.model.records.classes import Records
 from pytikv.model.records.framing import BODY, VERSION
-from pytikv.model.records.hints import aliases_of, input_names, is_model, is_pydantic_dataclass, member_hints, reachable
+from pytikv.model.records.hints import aliases_of, member_hints, reachable
+from pytikv.model.records.libraries import library_of
 
 _MAX_LEFT_OUT: Final = 1000
 """The most unknown names that a load remembers. Each JSON object could bring new ones."""
@@ -43,7 +44,7 @@ def _cannot_drop(name: str) -> InvalidArgument:
 
 def other_names(cls: type) -> Mapping[str, str]:
     """Map each alias that a class accepts on input to the name of its field."""
-    return input_names(cls) if is_model(cls) or is_pydantic_dataclass(cls) else aliases_of(cls)
+    return library_of(cls).input_names(cls) or aliases_of(cls)
 
 
 @dataclasses.dataclass

@@ -7,11 +7,9 @@ would be dropped. A loose match is a guess, so it never overrides a name in `dro
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import Any, Final
+from typing import Final
 
 from pytikv.files.csv_layout import ExpectedColumns, letters_of
-from pytikv.introspection.libraries import is_pydantic_dataclass, pydantic_fields
-from pytikv.model.records.hints import input_names
 
 AS_JSON: Final = ":json"
 """The suffix of a column name that says that its cells are JSON."""
@@ -82,13 +80,6 @@ class NameMatcher:
             return None
         fields = self._fields.get(letters_of(name.removesuffix(AS_JSON)), ())
         return next(iter(fields)) if len(fields) == 1 else None
-
-
-def dataclass_aliases(cls: Any) -> dict[str, str]:
-    """Map the aliases of a pydantic dataclass to its field names, which are all that its decoder knows."""
-    if not is_pydantic_dataclass(cls):
-        return {}
-    return {alias: name for alias, name in input_names(cls).items() if name and alias not in pydantic_fields(cls)}
 
 
 def without_aliases(names: Sequence[str], aliases: Mapping[str, str]) -> tuple[str, ...]:

@@ -1,10 +1,11 @@
 """The adapters for the kinds of records: dataclasses, msgspec structs, pydantic models and protobuf messages.
 
 An *adapter* is a subclass of `classes.Records`. `records_of` chooses it for a table's class. `views` reads the fields
-of a class, also of a nested one, and `allowlists` decides whether it runs code. `rebuilt` has the updates that all
-adapters but protobuf's share.
+of a class, and `allowlists` decides whether it runs code. `rebuilt` has the updates that all adapters but protobuf's
+share. A nested class has no adapter, but a `libraries.Library`, which this module registers.
 
-Only this package knows the names of the kinds. Other code reads the attribute of the adapter that it depends on.
+Only this package knows the names of the kinds. Other code reads the attribute of the adapter or library that it
+depends on.
 """
 
 from __future__ import annotations
@@ -13,22 +14,29 @@ from typing import TYPE_CHECKING, Any, Final
 
 from pytikv.introspection.libraries import is_pydantic_dataclass, resolved_hints
 from pytikv.model.errors import SchemaError, shown
+from pytikv.model.records import libraries
+from pytikv.model.records.fields import view_of
+from pytikv.model.records.hints import HIDDEN_TYPE
+from pytikv.model.records.kinds.protobuf.library import FINDERS as PROTOBUF_FINDERS
+from pytikv.model.records.kinds.pydantic.library import FINDERS as PYDANTIC_FINDERS
+from pytikv.model.records.kinds.views import Annotations, kind_of
 
 if TYPE_CHECKING:
     from pytikv.model.records.classes import Records
 
 _KINDS: Final = "a dataclass, a msgspec Struct, a pydantic model or a generated protobuf message"
 
+libraries.register(Annotations(), PYDANTIC_FINDERS | PROTOBUF_FINDERS)
+
 
 def records_of[R](cls: type[R], table: str, codec: str = "json") -> Records[R]:
     """Return the `Records` for a table's class. Raises SchemaError if that kind of class is not supported."""
-    # These modules import parts of this package.
+    # Programs that only inspect stored tables need no adapter.
     from pytikv.model.records.classes import require_msgspec
     from pytikv.model.records.kinds.dataclass import DataclassRecords
     from pytikv.model.records.kinds.protobuf.records import MessageRecords
     from pytikv.model.records.kinds.pydantic.records import ModelRecords, PydanticDataclassRecords
     from pytikv.model.records.kinds.struct import StructRecords
-    from pytikv.model.records.kinds.views import kind_of, view_of
 
     if not isinstance(cls, type):
         raise SchemaError(f"{_caller(table)}: cls must be {_KINDS}, not {shown(cls)}")
@@ -59,8 +67,6 @@ def _caller(table: str) -> str:
 
 
 def _check_class(cls: Any, table: str) -> None:
-    from pytikv.model.records.hints import HIDDEN_TYPE
-
     if hasattr(cls, "__struct_config__") and cls.__struct_config__.array_like:
         raise SchemaError(f"{_caller(table)}: {cls.__name__} is array_like, but tables store fields by name")
     try:

@@ -16,11 +16,12 @@ import typing
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
-from pytikv.introspection.libraries import is_pydantic_complete, pydantic_schema
-from pytikv.model.records.fields import ClassView, Field
-from pytikv.model.records.hints import class_of, is_pydantic_dataclass, is_record, member_hints, notes_of, reachable
+from pytikv.introspection.libraries import is_pydantic_complete, is_pydantic_dataclass, pydantic_schema
+from pytikv.model.records.classes import Records
+from pytikv.model.records.fields import ClassView, Field, view_of
+from pytikv.model.records.hints import class_of, is_record, member_hints, notes_of, reachable
 from pytikv.model.records.kinds.pydantic.schemas import nodes_of
-from pytikv.model.records.kinds.views import kind_of, view_of
+from pytikv.model.records.kinds.views import kind_of
 from pytikv.model.records.scalars import BY_CLASS
 
 
@@ -81,6 +82,22 @@ _CONFIG: Final = _names(
     "from_attributes validate_assignment json_schema_extra"
 )
 """The settings of a pydantic model that do not change how its values are read."""
+
+
+class AllowlistedRecords[R](Records[R]):
+    """Records whose class may run code or compute defaults, unless the allowlists rule that out."""
+
+    @functools.cached_property
+    def runs_code(self) -> bool:
+        return runs_code(self.view)
+
+    @property
+    def has_exact_fields(self) -> bool:
+        return not self.runs_code and has_plain_defaults(self.view)
+
+    @functools.cached_property
+    def inexact_fields(self) -> frozenset[str] | None:
+        return None if self.runs_code else fields_with_computed_defaults(self.view)
 
 
 def runs_code(view: ClassView) -> bool:

@@ -17,9 +17,9 @@ from typing import Any, Final
 
 from pytikv._support.interrupts import pass_interrupt
 from pytikv.model.errors import explained
-from pytikv.model.records.classes import Records
 from pytikv.model.records.equality import is_kept
 from pytikv.model.records.fields import has_records
+from pytikv.model.records.kinds.allowlists import AllowlistedRecords
 from pytikv.model.records.kinds.pydantic.dropped_keys import dropped_key
 
 REJECTIONS: Final = (TypeError, ValueError, LookupError, AttributeError)
@@ -29,7 +29,7 @@ _KEPT_UPDATES: Final = 64
 _Unnamed = tuple[list[str], Callable[[Any], tuple[Any, ...]]]
 
 
-class ReconstructedRecords[R](Records[R]):
+class ReconstructedRecords[R](AllowlistedRecords[R]):
     """Records that are updated by constructing a new instance, so that the class validates the change."""
 
     def replace(self, record: R, changes: Mapping[str, Any]) -> R:

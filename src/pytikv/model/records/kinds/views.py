@@ -1,8 +1,8 @@
-"""Reads the fields of a record class of any kind, as a `ClassView`.
+"""Reads the fields of a record class with annotations, as a `ClassView`.
 
 The facts come from the library that decodes the class, so they cannot differ from what a read returns: from msgspec for
-dataclasses, structs, typed dicts and named tuples, from pydantic for its models and the defaults of its dataclasses,
-and from the descriptor for protobuf messages. Nested classes are described in the same way.
+dataclasses, structs, typed dicts and named tuples, and from pydantic for its models and the defaults of its
+dataclasses. Nested classes are described in the same way.
 """
 
 from __future__ import annotations
@@ -13,17 +13,17 @@ import typing
 from collections.abc import Mapping
 from typing import Any
 
-from pytikv.introspection.libraries import is_pydantic_complete, is_root_model, pydantic_fields
-from pytikv.model.records.fields import CONSTANT_FACTORIES, ClassView, Field, Form, classes_of
-from pytikv.model.records.hints import (
-    hints_of_message,
+from pytikv.introspection.libraries import (
     is_model,
+    is_pydantic_complete,
     is_pydantic_dataclass,
-    is_typed_dict,
-    member_hints,
-    unstored_fields,
+    is_root_model,
+    pydantic_fields,
 )
+from pytikv.model.records.fields import CONSTANT_FACTORIES, ClassView, Field, Form, classes_of
+from pytikv.model.records.hints import is_typed_dict, member_hints, unstored_fields
 from pytikv.model.records.kinds.protobuf.descriptors import is_message
+from pytikv.model.records.libraries import Library
 
 
 def kind_of(cls: Any) -> str | None:
@@ -45,22 +45,20 @@ def kind_of(cls: Any) -> str | None:
     return None
 
 
-def view_of(hint: Any) -> ClassView | None:
-    """Return the fields of the class `hint`, which may have type arguments. None if it is no record class."""
-    cls: Any = typing.get_origin(hint) or hint
-    kind = kind_of(cls)
-    if kind is None:
-        return None
-    if kind == "protobuf":
-        # A table reads a field that is not set as None. The runtime in pure Python makes each field a property.
-        own = [Field(name, one, classes_of(one), lambda: None, (None,)) for name, one in hints_of_message(cls).items()]
-        return ClassView(cls, tuple(own), "message", has_properties=False)
-    if kind == "pydantic" and not is_pydantic_complete(cls):
-        # The model names a class that was defined after it.
-        cls.model_rebuild(raise_errors=False)
+class Annotations(Library):
+    """The classes that declare their fields with annotations."""
 
-    fields = {name: Field(name, one, classes_of(one)) for name, one in member_hints(hint).items()}
-    return ClassView(cls, tuple(_with_defaults(kind, cls, fields)), _form_of(kind, cls))
+    def view(self, hint: Any) -> ClassView | None:
+        cls: Any = typing.get_origin(hint) or hint
+        kind = kind_of(cls)
+        if kind is None:
+            return None
+        if kind == "pydantic" and not is_pydantic_complete(cls):
+            # The model names a class that was defined after it.
+            cls.model_rebuild(raise_errors=False)
+
+        fields = {name: Field(name, one, classes_of(one)) for name, one in member_hints(hint).items()}
+        return ClassView(cls, tuple(_with_defaults(kind, cls, fields)), _form_of(kind, cls))
 
 
 def _form_of(kind: str, cls: Any) -> Form:

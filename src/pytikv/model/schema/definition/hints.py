@@ -21,9 +21,10 @@ from pytikv._support.dates import unfrozen
 from pytikv.introspection.libraries import is_read_only, pydantic_fields
 from pytikv.model.errors import SchemaError
 from pytikv.model.records import fields as classes
-from pytikv.model.records.hints import aliased, arms, class_of, is_model, is_typed_dict, stored_value, wire_names_of
-from pytikv.model.records.kinds.views import is_optional_key, view_of
-from pytikv.model.records.plain import model_form
+from pytikv.model.records.fields import view_of
+from pytikv.model.records.hints import aliased, arms, class_of, is_typed_dict, stored_value, wire_names_of
+from pytikv.model.records.kinds.views import is_optional_key
+from pytikv.model.records.plain import record_form
 from pytikv.model.records.scalars import scalar_of
 from pytikv.model.schema.definition.field_types import LIMITS, MEMBERS, NULL
 from pytikv.model.schema.definition.fields import MAX_RECORDS, Field, Record, by_name, tag_in
@@ -101,7 +102,7 @@ class _Translator:
     def _field(self, view: classes.ClassView, field: classes.Field, around: tuple[Any, ...]) -> Field:
         cls, name = view.cls, field.name
         default = _constant_default(cls, field)
-        if is_model(cls) and name in model_form(cls, False).encoded:
+        if (form := record_form(cls)) and name in form.encoded:
             # A serializer decides what is stored.
             type_, default = ANY, tuple(one for one in default if one is None)
         else:

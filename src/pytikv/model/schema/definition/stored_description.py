@@ -15,8 +15,8 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from pytikv.model.errors import SchemaError
+from pytikv.model.records.fields import view_of
 from pytikv.model.records.hints import arms, class_of, wire_names_of
-from pytikv.model.records.kinds.views import view_of
 from pytikv.model.schema.definition.description import Description, FieldDescription, IndexDescription, RefDescription
 from pytikv.model.schema.definition.field_types import Schema
 from pytikv.model.storage.location import TableLocation

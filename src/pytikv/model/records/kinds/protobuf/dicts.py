@@ -10,8 +10,15 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from pytikv.model.errors import RowError, explained, shown
-from pytikv.model.records.fields import message_values
 from pytikv.model.records.kinds.protobuf.descriptors import is_repeated
+
+
+def message_values(message: Any) -> dict[str, Any]:
+    """Return the fields of a protobuf message by name. One that is not set is None."""
+    return {
+        field.name: None if field.has_presence and not message.HasField(field.name) else getattr(message, field.name)
+        for field in message.DESCRIPTOR.fields
+    }
 
 
 def dict_of(message: Any) -> dict[str, Any]:

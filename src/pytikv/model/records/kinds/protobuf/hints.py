@@ -67,6 +67,8 @@ def _element_hint(field: Any) -> Any:
         from pytikv.model.records.kinds.protobuf.dicts import as_operand
 
         options["convert"] = functools.partial(as_operand, holder, options.get("convert", plain))
+    elif options.get("convert") is plain:
+        options["is_lossless"] = True
     return Annotated[cls, Refinement(**options)] if options else cls
 
 

@@ -29,8 +29,6 @@ class MessageRecords[R](Records[R]):
     omits_defaults = True
     has_own_json = True
     is_deep = False
-    has_exact_fields = True
-    inexact_fields = frozenset()
 
     def __init__(self, view: ClassView, table: str) -> None:
         super().__init__(view, table)

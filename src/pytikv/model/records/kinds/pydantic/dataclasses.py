@@ -17,9 +17,15 @@ from typing import Any
 
 import msgspec
 
-from pytikv.introspection.libraries import pydantic_fields, pydantic_serializer, pydantic_validator
+from pytikv.introspection.libraries import (
+    is_model,
+    is_pydantic_dataclass,
+    pydantic_fields,
+    pydantic_serializer,
+    pydantic_validator,
+)
 from pytikv.model.records.equality import is_kept
-from pytikv.model.records.hints import is_model, is_pydantic_dataclass, is_record, member_hints, per_class
+from pytikv.model.records.hints import is_record, member_hints, per_class
 from pytikv.model.records.kinds.pydantic.schemas import field_schemas, traits_of
 from pytikv.model.records.kinds.pydantic.values import BY_NAME
 

@@ -12,11 +12,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from functools import cached_property
 from typing import Any, Final
 
-from pytikv.introspection.libraries import pydantic_schema
+from pytikv.introspection.libraries import is_model, pydantic_schema
 from pytikv.model.errors import shown
-from pytikv.model.records.hints import aliases_of, input_names, is_model, is_record, member_hints, per_class, reachable
+from pytikv.model.records.fields import view_of
+from pytikv.model.records.hints import aliases_of, is_record, member_hints, per_class, reachable
+from pytikv.model.records.kinds.pydantic.aliases import input_names
 from pytikv.model.records.kinds.pydantic.schemas import Schema, gets_input, gets_result, settings_of
-from pytikv.model.records.kinds.views import view_of
 
 _COLLECTIONS: Final = (list, tuple, set, frozenset, deque)
 _CONTAINERS: Final = (dict, *_COLLECTIONS, Mapping)

@@ -14,8 +14,9 @@ from typing import TYPE_CHECKING, Any, Final
 from pytikv.introspection.libraries import PYDANTIC_EXTRAS, pydantic_decorators, pydantic_extras
 from pytikv.model.errors import shown
 from pytikv.model.records.fields import ClassView, Field, has_decimals, has_records
-from pytikv.model.records.hints import accepts_aliases, choices_of, class_of, input_names, reachable
+from pytikv.model.records.hints import choices_of, class_of, reachable
 from pytikv.model.records.kinds.dataclass import DataclassRecords
+from pytikv.model.records.kinds.pydantic.aliases import accepts_aliases, input_names
 from pytikv.model.records.kinds.pydantic.schemas import code_gets_field, code_gets_record, parses_json
 from pytikv.model.records.kinds.rebuilt import ReconstructedRecords
 from pytikv.model.records.scalars import BY_CLASS, PYDANTIC_TYPES
@@ -109,11 +110,13 @@ class ModelRecords[R](_ValidatedRecords[R]):
     """Records that are instances of a pydantic model, which includes those of SQLModel."""
 
     def __init__(self, view: ClassView, table: str, codec: str) -> None:
-        from pytikv.model.records.plain import Plain, model_form
+        from pytikv.model.records.kinds.pydantic.values import cached_form
+        from pytikv.model.records.plain import Plain, to_plain
 
         super().__init__(view, table)
         cls = self.cls
-        self.model = self._form = model_form(cls, False)
+        self._form = cached_form(cls, False, to_plain)
+        self.model = self._form
         self._plain = Plain(codec, cls)
         self._decode = self._plain.stored_decoder(Any, cls)
         self._without_records = {name for name, field in self.fields.items() if not has_records(field.hint)}

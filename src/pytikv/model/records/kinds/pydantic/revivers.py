@@ -16,13 +16,13 @@ from typing import Any
 
 import msgspec
 
+from pytikv.introspection.libraries import is_model
 from pytikv.model.records.hints import (
     arms,
     arms_but_none,
     choices_of,
     class_of,
     is_a,
-    is_model,
     member_hints,
     reachable,
     stored_value,

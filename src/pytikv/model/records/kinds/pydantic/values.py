@@ -28,6 +28,7 @@ from pytikv._support.interrupts import pass_interrupt
 from pytikv._support.signatures import signature_of
 from pytikv.introspection.libraries import (
     has_pydantic_init,
+    is_model,
     is_pydantic_complete,
     is_root_model,
     pydantic_decorators,
@@ -35,7 +36,7 @@ from pytikv.introspection.libraries import (
     pydantic_schema,
 )
 from pytikv.model.records.equality import is_exact, is_kept
-from pytikv.model.records.hints import aliases_of, arms_but_none, is_a, is_model, member_hints, per_class, reachable
+from pytikv.model.records.hints import aliases_of, arms_but_none, is_a, member_hints, per_class, reachable
 from pytikv.model.records.kinds.pydantic.revivers import (
     Convert,
     best_arm,
@@ -61,7 +62,7 @@ _Same = Callable[[Any, Any, Any], bool]
 
 
 class ModelForm:
-    """Converts one pydantic model class to and from its stored map. Get it from `plain.model_form`.
+    """Converts one pydantic model class to and from its stored map. Get it from `cached_form`.
 
     `is_nested` is true for a model inside a field, and false for a table's class. `to_plain` converts the values that
     msgspec cannot encode.
