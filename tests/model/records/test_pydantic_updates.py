@@ -99,3 +99,12 @@ def test_a_container_with_a_class_that_only_pydantic_knows_takes_its_value(db, h
     row = table.put(db, cls(id=1, held=value))
     assert table.update(db, 1, held=value) == row
     table.upsert(db, row)
+
+
+@pytest.mark.parametrize(("hint", "default", "stored"), [(Decimal, 0.0, Decimal(0)), (set[str], [], set())])
+def test_an_upsert_converts_a_default_as_a_put_does(db, hint, default, stored):
+    cls = pydantic.create_model("Row", id=(int, ...), held=(hint, default))
+    table = Table("defaulted", cls, key="id")
+    for _ in range(2):
+        table.upsert(db, cls(id=1))
+        assert table.get(db, 1).held == stored

@@ -195,6 +195,31 @@ def test_a_backfill_that_misspells_a_nested_field_fails(db, tuples):
         tuples.migrations.apply(db)
 
 
+def with_backfill(tuples, changes):
+    """Store one row, and write a migration whose Backfill returns the source `changes`."""
+    fields = "google.protobuf.Timestamp at = 2; google.protobuf.StringValue coupon = 3; Part part = 4"
+    users = tuples.deploy(tuples.table(fields, Part="repeated string lines = 1; google.protobuf.Duration took = 2"))
+    users.put(tuples.db, users.cls(id=1))
+    tuples.write(f'import datetime\ndef fill(row):\n    return {changes}\nbefore = [Backfill("user", fill)]')
+    return users
+
+
+def test_a_backfill_takes_the_values_that_an_update_takes(db, tuples):
+    users = with_backfill(tuples, '{"coupon": "SPRING", "part": {"took": datetime.timedelta(seconds=5)}}')
+    tuples.migrations.apply(db)
+    assert users.get(db, 1) == users.cls(id=1, coupon={"value": "SPRING"}, part={"took": {"seconds": 5}})
+
+
+@pytest.mark.parametrize(
+    ("changes", "reason"),
+    [('{"at": datetime.datetime(2026, 3, 25)}', "no time zone"), ('{"part": {"lines": "Main St"}}', "must be a list")],
+)
+def test_a_backfill_refuses_the_values_that_an_update_refuses(db, tuples, changes, reason):
+    with_backfill(tuples, changes)
+    with pytest.raises((RowError, SchemaError), match=reason):
+        tuples.migrations.apply(db)
+
+
 def test_a_run_step_and_a_dropped_table(db, tuples):
     users = tuples.deploy(tuples.table("string name = 2"))
     tuples.write("""

@@ -42,6 +42,7 @@ def values_of[R](rows: Rows[R], record: R, names: Sequence[str] | None) -> dict[
     """Return the values that `record` has in the fields `names`, or in all updatable fields if that is None."""
     records = rows.records
     check_record(rows, record)
+    record = records.validated(record)
     values = {**records.extras(record), **{name: records.get(record, name) for name in records.fields}}
     if names is None:
         owned = [one.owns[0] for one in rows.writer.pipeline.hooks if one.owns is not None]

@@ -10,7 +10,8 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from pytikv.model.errors import RowError, explained, shown
-from pytikv.model.records.kinds.protobuf.descriptors import is_repeated
+from pytikv.model.records.kinds.protobuf.descriptors import DOCUMENTS, entry_of, is_repeated
+from pytikv.model.records.kinds.protobuf.values import filled
 
 
 def message_values(message: Any) -> dict[str, Any]:
@@ -40,19 +41,14 @@ def with_dicts(value: Any) -> Any:
 
 
 def with_messages(message: Any, changes: Mapping[str, Any], table: str) -> dict[str, Any]:
-    """Convert the dicts in `changes` to the nested message types of `message`'s fields. Raises RowError."""
-    found = dict(changes)
+    """Return `changes`, which have the form of `dict_of`, as the changes of an update. Raises RowError."""
+    found = {}
     for name, value in changes.items():
-        field = message.DESCRIPTOR.fields_by_name.get(name)
-        if field is None or field.message_type is None or value is None:
-            continue
-        holder = type(message)()
         try:
-            _set(holder, field, value)
-        except (TypeError, ValueError, AttributeError) as error:
+            found[name] = _with_documents(message.DESCRIPTOR.fields_by_name.get(name), value)
+        except ValueError as error:
             text = f"table {table!r}: the field {name!r} cannot be {shown(value)}: {explained(error)}"
             raise RowError(text, table=table, field=name) from error
-        found[name] = getattr(holder, name)
     return found
 
 
@@ -60,36 +56,36 @@ def as_operand(cls: Any, convert: Callable[[Any], Any], value: Any) -> Any:
     """Apply `convert` to the `value` of a condition. The dict of a message of the class `cls` becomes that first."""
     if isinstance(value, dict):
         # The caller reports a dict that does not fit.
-        with contextlib.suppress(TypeError, ValueError, AttributeError):
-            _fill(message := cls(), value)
-            value = message
+        with contextlib.suppress(ValueError):
+            value = filled(cls(), _members(cls.DESCRIPTOR, value))
     return convert(value)
 
 
-def _set(message: Any, field: Any, value: Any) -> None:
-    # The constructor would take the dict of a Struct for its JSON, and older versions take no dicts in maps.
-    nested = field.message_type
-    is_map = nested is not None and nested.GetOptions().map_entry
-    if nested is not None and is_map and nested.fields_by_name["value"].message_type is not None:
-        for key, one in value.items():
-            _fill(getattr(message, field.name)[key], one)
-    elif nested is None or is_map:
-        message.MergeFrom(type(message)(**{field.name: value}))
-    elif is_repeated(field):
-        for one in value:
-            _fill(getattr(message, field.name).add(), one)
-    else:
-        _fill(getattr(message, field.name), value)
+def _with_documents(field: Any, value: Any) -> Any:
+    """Return the value of a field with a message for the dict of each `Struct`, `Value` and `ListValue` in it.
+
+    Such a dict has the fields of the message, but `filled` would take it for the JSON document.
+    """
+    if field is None or field.message_type is None:
+        return value
+    entry = entry_of(field)
+    if entry and isinstance(value, Mapping):
+        return {key: _with_documents(entry[1], one) for key, one in value.items()}
+    if is_repeated(field):
+        return [_element(field.message_type, one) for one in value] if isinstance(value, (list, tuple)) else value
+    return _element(field.message_type, value)
 
 
-def _fill(message: Any, members: Any) -> None:
-    message.SetInParent()
-    if not isinstance(members, Mapping) and hasattr(message, "FromDatetime"):
-        message.FromDatetime(members)
-        return
-    for name, value in members.items():
-        field = message.DESCRIPTOR.fields_by_name.get(name)
-        if field is None:
-            raise ValueError(f"its message has no field {name!r}")
-        if value is not None:
-            _set(message, field, value)
+def _element(described: Any, value: Any) -> Any:
+    if not isinstance(value, dict):
+        return value
+    members = _members(described, value)
+    if described.full_name not in DOCUMENTS:
+        return members
+    from google.protobuf.message_factory import GetMessageClass
+
+    return filled(GetMessageClass(described)(), members)
+
+
+def _members(described: Any, members: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: _with_documents(described.fields_by_name.get(name), one) for name, one in members.items()}

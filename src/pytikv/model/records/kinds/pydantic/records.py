@@ -12,7 +12,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
 from pytikv.introspection.libraries import PYDANTIC_EXTRAS, pydantic_decorators, pydantic_extras
-from pytikv.model.errors import shown
+from pytikv.model.errors import RowError, shown
 from pytikv.model.records.fields import ClassView, Field, has_decimals, has_records
 from pytikv.model.records.hints import choices_of, class_of, reachable
 from pytikv.model.records.kinds.dataclass import DataclassRecords
@@ -42,6 +42,14 @@ class _ValidatedRecords[R](ReconstructedRecords[R]):
         if self.runs_code:
             return changes
         return super().typed_changes(changes)
+
+    def validated(self, record: R) -> R:
+        try:
+            self.typed_changes({name: getattr(record, name) for name in self._standard_fields})
+        except RowError:
+            # pydantic does not validate a default, such as 0.0 for a Decimal, but converts it when the row is read.
+            return self.replace(record, {})
+        return record
 
     @cached_property
     def _standard_fields(self) -> frozenset[str]:
