@@ -166,3 +166,9 @@ def test_a_write_does_not_read_its_message_back(db, monkeypatch):
     monkeypatch.setattr("pytikv.model.records.codecs.RowCodec._round_trip", lambda *_: pytest.fail("a round trip"))
     table.put(db, FIRST)
     assert table.update(db, 1, at=DAY + HOUR).at.ToDatetime(UTC) == DAY + HOUR
+
+
+@pytest.mark.parametrize("nanosecond", [789, 123_456_789], ids=["pandas", "proto-plus"])
+def test_a_subclass_of_datetime_keeps_its_nanoseconds(filled, nanosecond):
+    time = type("Fine", (datetime,), {"nanosecond": nanosecond})(2026, 3, 25, 0, 0, 0, 123_456, UTC)
+    assert table.update(filled, 1, at=time).at == timestamp_pb2.Timestamp(**FINE)

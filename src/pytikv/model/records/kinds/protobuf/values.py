@@ -188,7 +188,8 @@ def fill(target: Any, value: Any, is_json: bool) -> None:
         if value.utcoffset() is None:
             raise ValueError("it has no time zone: add an offset such as Z, or pass time_zone to a load")
         target.FromDatetime(value)
-        target.nanos += getattr(value, "nanosecond", 0)  # the times of pandas have them
+        # This is the rest after the microseconds in pandas, and the whole fraction in Google's client libraries.
+        target.nanos += getattr(value, "nanosecond", 0) % 1000
     elif isinstance(value, datetime.timedelta) and name == DURATION:
         if abs(value) > _MAX_DURATION:
             raise ValueError("a Duration has at most 10,000 years")
