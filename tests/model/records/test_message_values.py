@@ -171,4 +171,4 @@ def test_a_write_does_not_read_its_message_back(db, monkeypatch):
 @pytest.mark.parametrize("nanosecond", [789, 123_456_789], ids=["pandas", "proto-plus"])
 def test_a_subclass_of_datetime_keeps_its_nanoseconds(filled, nanosecond):
     time = type("Fine", (datetime,), {"nanosecond": nanosecond})(2026, 3, 25, 0, 0, 0, 123_456, UTC)
-    assert table.update(filled, 1, at=time).at == timestamp_pb2.Timestamp(**FINE)
+    assert table.update(filled, 1, at=time).at == Row(at=FINE).at
