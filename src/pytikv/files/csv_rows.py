@@ -24,7 +24,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple, TextIO
 
 from pytikv.errors import InvalidArgument
-from pytikv.files.stray_quotes import has_bare_quote, may_be_joined, shows_purpose
+from pytikv.files.stray_quotes import has_bare_quote, is_prose, may_be_joined, shows_purpose
 
 _CHUNK_LINES: Final = 256
 FILE_NULLS: Final = frozenset(("", "NULL", r"\N"))
@@ -267,7 +267,8 @@ class CsvRecords:
         is_padded: Whether to strip spaces from the cells.
         nulls: The null markers. If quoted, these and the empty string are returned as `QuotedText`.
         is_pipe: Whether to yield each record before reading the next line, which may block.
-        trusts_quotes: Returns whether quotes always enclose a cell. If not, a record that they may have joined is bad.
+        trusts_quotes: Returns whether the file's quotes vouch for a record that they may have joined, given whether
+            that record `is_prose`. If not, it is a bad row.
     """
 
     lines: Iterator[str]
@@ -279,7 +280,7 @@ class CsvRecords:
     is_padded: bool = False
     nulls: frozenset[str] = frozenset()
     is_pipe: bool = False
-    trusts_quotes: Callable[[], bool] = bool
+    trusts_quotes: Callable[[bool], bool] = lambda for_prose: False
     header: HeaderMatcher = dataclasses.field(default_factory=lambda: HeaderMatcher(()))
 
     def __post_init__(self) -> None:
@@ -368,7 +369,9 @@ class CsvRecords:
 
     def _has_stray_quotes(self, cells: list[str], lines: Sequence[str]) -> bool:
         written = _as_written(cells, lines, self.delimiter)
-        return may_be_joined(written, self.delimiter, self._told_apart) and not self.trusts_quotes()
+        if not may_be_joined(written, self.delimiter, self._told_apart):
+            return False
+        return not self.trusts_quotes(is_prose(written, self.delimiter))
 
     def _with_nulls(self, cells: list[str], lines: Sequence[str]) -> list[str]:
         """Turn quoted null markers and blanks into `QuotedText`. The raw `lines` show which cells were quoted."""
@@ -430,7 +433,7 @@ def _as_written(cells: Sequence[str], lines: Sequence[str], delimiter: str) -> l
 
 
 def quotes_on_purpose(
-    lines: Iterable[str], delimiter: str, width: int, nulls: frozenset[str], *, has_quoted_header: bool
+    lines: Iterable[str], delimiter: str, width: int, nulls: frozenset[str], *, has_quoted_header: bool, for_prose: bool
 ) -> bool:
     """Return True if the header or a record shows that the writer quotes on purpose, and no record shows otherwise."""
     reader = _Reader(iter(lines), delimiter, by_backslash=False, skips_spaces=False)
@@ -441,7 +444,8 @@ def quotes_on_purpose(
                 written = _as_written(_without_empty_end(found, width), reader.kept, delimiter)
                 if has_bare_quote(written):
                     return False
-                is_shown = is_shown or (len(written) == width and shows_purpose(written, delimiter, nulls | {""}))
+                if not is_shown and len(written) == width:
+                    is_shown = shows_purpose(written, delimiter, nulls | {""}, for_prose=for_prose)
             reader.kept.clear()
     except csv.Error as error:
         # The sample of a stream may end within a cell.

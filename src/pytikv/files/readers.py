@@ -265,7 +265,7 @@ def read_csv(
         is_padded=head.is_padded,
         nulls=nulls,
         is_pipe=opened.again is None,
-        trusts_quotes=functools.cache(lambda: _trusts_quotes(opened, sample, head, nulls)),
+        trusts_quotes=functools.cache(functools.partial(_trusts_quotes, opened, sample, head, nulls)),
         header=HeaderMatcher(head.names, head.quotes),
     )
     chunks = without_separator_lines(records.chunks(), "".join(sample[:1]))
@@ -322,13 +322,15 @@ def _escapes_by_backslash(opened: Source, sample: list[str], head: CsvLayout) ->
         return escapes_by_backslash(lines, head.delimiter, len(head.names))
 
 
-def _trusts_quotes(opened: Source, sample: list[str], head: CsvLayout, nulls: frozenset[str]) -> bool:
+def _trusts_quotes(opened: Source, sample: list[str], head: CsvLayout, nulls: frozenset[str], for_prose: bool) -> bool:
     """Return True if quotes always enclose a cell. This may take a pass over the file, so ask only in doubt."""
     if opened.trusts_quotes or opened.may_escape_quotes:
         return True
     has_quoted_header = head.quotes >= 2 * sum(map(bool, head.names))
     with _evidence(opened, sample, head) as lines:
-        return quotes_on_purpose(lines, head.delimiter, len(head.names), nulls, has_quoted_header=has_quoted_header)
+        return quotes_on_purpose(
+            lines, head.delimiter, len(head.names), nulls, has_quoted_header=has_quoted_header, for_prose=for_prose
+        )
 
 
 def _csv_rows(

@@ -26,7 +26,9 @@ def may_be_joined(written: Sequence[str], delimiter: str, nulls: Collection[str]
     cells = list(map(_content, written))
     if not any(_has_rows(cells, at, delimiter) for at in range(len(cells))):
         return False
-    return has_bare_quote(written) or not shows_purpose(written, delimiter, nulls)
+    return has_bare_quote(written) or not shows_purpose(
+        written, delimiter, nulls, for_prose=is_prose(written, delimiter)
+    )
 
 
 def has_bare_quote(written: Sequence[str]) -> bool:
@@ -34,10 +36,17 @@ def has_bare_quote(written: Sequence[str]) -> bool:
     return any('"' in cell and not cell.startswith('"') for cell in written)
 
 
-def shows_purpose(written: Sequence[str], delimiter: str, nulls: Collection[str]) -> bool:
+def is_prose(written: Sequence[str], delimiter: str) -> bool:
+    """Return True if a space follows each separator within the cells of several lines, as it does in an address."""
+    text = "".join(filter(_LINE_END.search, written))
+    return 0 < text.count(delimiter) == text.count(delimiter + " ")
+
+
+def shows_purpose(written: Sequence[str], delimiter: str, nulls: Collection[str], *, for_prose: bool) -> bool:
     """Return True if a record encloses all its values in quotes, or one that needs them and is not like rows.
 
     One needless pair of quotes shows nothing, because it may be a part of the value, as in the title `"Heroes"`.
+    People quote a separator and yet leave other quotes alone, so that counts only `for_prose`; see `is_prose`.
     """
     cells = list(map(_content, written))
     enclosed = [at for at, cell in enumerate(written) if cell.startswith('"')]
@@ -45,7 +54,7 @@ def shows_purpose(written: Sequence[str], delimiter: str, nulls: Collection[str]
         return True
     if any('"' in cells[at] for at in enclosed):
         return True
-    needing_quotes = [at for at in enclosed if delimiter in cells[at] or _LINE_END.search(cells[at])]
+    needing_quotes = [at for at in enclosed if _LINE_END.search(cells[at]) or (for_prose and delimiter in cells[at])]
     return not all(_has_rows(cells, at, delimiter) for at in needing_quotes)
 
 

@@ -54,6 +54,8 @@ def test_two_stray_quotes_are_refused_with_their_lines(tmp_path, mark, end, colu
         ('1,"Big pipe,5\n2,hose,long\n3,tube 12",3"\n', "2 to 4"),
         ('1,"Heroes","wide\n2,hose,long\n3,tube,12"\n', "2 to 4"),
         ('0,"Heroes",5\n1,"Best,5\n2,12",6\n', "3 to 4"),
+        ('1,"Best,5\n2,12",6\n3,"Yes, we do",5\n', "2 to 3"),
+        ('1,"Yes, we do","wide\n2,tube,12"\n', "2 to 3"),
         ('0,"Yes, we do",5\n1,"Best,5\n2,12",6\n3,Single 7",1\n', "3 to 4"),
     ],
 )
