@@ -27,6 +27,8 @@ ALLOWED = {
     "server/pd/route_maker.py": {"__code__"},
     # `run` asks which keywords its function takes. A signature would slow each call.
     "client/txn/retries/arguments.py": {"__code__", "co_flags", "co_varnames"},
+    # Each `run` looks for iterators among the values of its function's closure.
+    "calls/iterators.py": {"__closure__"},
 }
 
 

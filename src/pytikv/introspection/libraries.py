@@ -117,6 +117,7 @@ def _erase_unstored_types(cls: Any) -> None:
 
     msgspec's decoder evaluates all annotations of a class and its bases, and has no option to skip one.
     """
+    bases = cls.__mro__
     if dataclasses.is_dataclass(cls):
         fields = [field.name for field in dataclasses.fields(cls)]
     elif hasattr(cls, "__struct_fields__"):
@@ -125,7 +126,7 @@ def _erase_unstored_types(cls: Any) -> None:
         return
     unstored: set[str] = set()
     # A base class loses nothing: it keeps its unknown names as forward references, which those of `cls` override.
-    for base in reversed(cls.__mro__):
+    for base in reversed(bases):
         annotations = get_annotations(base, format=Format.FORWARDREF)
         if others := annotations.keys() - fields:
             base.__annotations__ = annotations

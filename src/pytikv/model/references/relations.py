@@ -11,14 +11,17 @@ import functools
 import itertools
 import weakref
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from pytikv.model.errors import SchemaError
 from pytikv.model.references.declaration import AnyTable, Ref, Reference, parent_name, refusal_of
-from pytikv.model.rows.by_key import Rows
 from pytikv.model.schema.catalog.write_plans import Declaration
 from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.table_schema import DeclaredTable
+
+if TYPE_CHECKING:
+    # `schema status` imports this module, and needs no rows.
+    from pytikv.model.rows.by_key import Rows
 
 _numbers: Final = itertools.count()
 _declared: Final[weakref.WeakValueDictionary[int, Relations]] = weakref.WeakValueDictionary()

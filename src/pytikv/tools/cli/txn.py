@@ -172,11 +172,12 @@ def _delete_range(url: str, start: bytes, end: bytes, options: dict[str, Any]) -
     from pytikv.client.txn.admin.range_deletes import delete_range
     from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
 
+    deleted = 0
+
     def note(progress: Progress) -> None:
         nonlocal deleted
         deleted = progress.items
 
-    deleted = 0
     with transaction_client(url, reads=True) as client:
         try:
             backend = backend_of(core_of(client))

@@ -28,7 +28,6 @@ class MessageRecords[R](Records[R]):
     has_literal_rules = True
     omits_defaults = True
     has_own_json = True
-    is_deep = False
 
     def __init__(self, view: ClassView, table: str) -> None:
         super().__init__(view, table)
@@ -36,6 +35,10 @@ class MessageRecords[R](Records[R]):
         cls: Any = view.cls
         self._wrapped_strings = [name for name in self.json_cells if str in (self.fields[name].classes or ())]
         self.field_numbers = {field.name: field.number for field in cls.DESCRIPTOR.fields}
+
+    @property
+    def is_deep(self) -> bool:
+        return False
 
     def typed_changes(self, changes: Mapping[str, Any]) -> Mapping[str, Any]:
         # `filled` converts them, and keeps the nanoseconds of a message.

@@ -178,7 +178,7 @@ def fill(target: Any, value: Any, is_json: bool) -> None:
     name = described.full_name
     target.SetInParent()
     if isinstance(value, str) and name in TIMES and is_json:
-        value = own_text(type(target), value) or _iso_time(name, value)
+        value = _time_of_text(type(target), value)
     if type(value) is type(target):
         target.CopyFrom(value)
     elif is_message(type(value)) and value.DESCRIPTOR.full_name == name:
@@ -330,7 +330,8 @@ def own_text(cls: Any, text: str) -> Any:
     return timestamp
 
 
-def _iso_time(name: str, text: str) -> Any:
+def _time_of_text(cls: Any, text: str) -> Any:
     import msgspec
 
-    return msgspec.convert(text, datetime.datetime if name == TIMESTAMP else datetime.timedelta)
+    plain_class = datetime.datetime if cls.DESCRIPTOR.full_name == TIMESTAMP else datetime.timedelta
+    return own_text(cls, text) or msgspec.convert(text, plain_class)
