@@ -3,7 +3,7 @@
 import pytest
 from google.protobuf.json_format import MessageToDict
 
-from pytikv.model import RowError, Table
+from pytikv.model import RowError, SchemaError, Table, columns
 from tests.support.messages import message
 
 Row = message(
@@ -49,3 +49,10 @@ def test_a_condition_follows_the_fields_of_a_struct(db, row):
         plan, rows = source.c.meta["fields"]["plan"]["string_value"], source.select().allow_scan()
         assert rows.where(plan == "pro").values("id").all(db) == [1]
         assert rows.where(plan != "pro").values("id").all(db) == [2]
+
+
+def test_the_columns_of_the_class_follow_a_struct_in_a_query_but_not_in_a_rule(db, row):
+    is_pro = columns(Row).meta.fields["plan"].string_value == "pro"
+    assert table.select(is_pro).allow_scan().values("id").all(db) == [1]
+    with pytest.raises(SchemaError, match="looks into a Struct"):
+        Table("checked", Row, key="id", checks={"pro": is_pro}).put(db, Row(id=1))

@@ -4,9 +4,10 @@ from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 
 import pytest
-from google.protobuf import timestamp_pb2
+from google.protobuf import struct_pb2, timestamp_pb2, wrappers_pb2
 
-from pytikv.model import CheckViolation, Count, Desc, Max, RowError, Sum, Table, columns
+from pytikv.model import CheckViolation, Count, Desc, Max, RowError, SchemaError, Sum, Table, columns
+from pytikv.tools.table_types.annotations import Annotations, Namespace
 from tests.support.messages import message
 
 Row = message(
@@ -172,3 +173,41 @@ def test_a_write_does_not_read_its_message_back(db, monkeypatch):
 def test_a_subclass_of_datetime_keeps_its_nanoseconds(filled, nanosecond):
     time = type("Fine", (datetime,), {"nanosecond": nanosecond})(2026, 3, 25, 0, 0, 0, 123_456, UTC)
     assert table.update(filled, 1, at=time).at == Row(at=FINE).at
+
+
+@pytest.mark.parametrize(
+    ("options", "advice"),
+    [
+        ({"key": "at"}, "keys cannot hold values of type Timestamp"),
+        ({"key": "id", "index": ["at"]}, r"index c.at\['seconds'\]"),
+        ({"key": "id", "unique": ["coupon"]}, r"index c.coupon\['value'\]"),
+        ({"key": "id", "index": [columns(Row).part.at]}, r"index c.part\['at'\]\['seconds'\]"),
+        ({"key": "id", "expires": "at"}, "needs a field of the type datetime"),
+    ],
+)
+def test_a_declaration_refuses_a_well_known_type_in_a_key(options, advice):
+    with pytest.raises(SchemaError, match=advice):
+        Table("keyed_message", Row, **options)
+
+
+def test_a_query_without_an_index_names_the_field_that_can_have_one(filled):
+    for query in (table.select(c.at >= DAY), table.select().order_by("at")):
+        with pytest.raises(RowError, match=r"index c.at\['seconds'\]"):
+            query.all(filled)
+
+
+def test_by_takes_the_value_of_a_wrapper(db):
+    coupons = Table("coupon", Row, key="id", unique=[columns(Row).coupon.value])
+    coupons.put(db, FIRST)
+    assert coupons.by(db, coupon="SPRING") == coupons.by(db, coupon=FIRST.coupon) == FIRST
+    assert coupons.by(db, coupon="") is None
+    with pytest.raises(RowError, match="must be str"):
+        coupons.by(db, coupon=5)
+
+
+def test_the_generated_types_accept_plain_values():
+    annotations = Annotations(Namespace("", ()))
+    assert annotations.accepted(timestamp_pb2.Timestamp | None) == "Timestamp | datetime | None"
+    assert annotations.declared(timestamp_pb2.Timestamp | None) == "Timestamp | None"
+    assert annotations.accepted(wrappers_pb2.StringValue) == "StringValue | str"
+    assert annotations.accepted(struct_pb2.Value) == "Value"

@@ -114,6 +114,9 @@ def _part[R](types: FieldTypes[R], term: Term, fields: Mapping[str, object]) -> 
     if not term.members:
         # A function would take a value of another type for None.
         value = converted(types.of(term.field), value)
+    elif (records := types.records).holder_of(term.field):
+        # The term reads a field of the message that holds the given value.
+        value = records.get(records.with_field(records.create({}), term.field, value), term.field)
     return term.of(value)
 
 

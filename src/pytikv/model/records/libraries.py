@@ -82,6 +82,10 @@ class Library:
         """Return a value in the class of its hint, such as the datetime that a `Timestamp` holds."""
         return value
 
+    def plain_class(self, cls: Any) -> type | None:
+        """Return the class into which `plain` converts the instances of `cls`, or None if it leaves them."""
+        return None
+
     def input_names(self, cls: Any) -> Mapping[str, str]:
         """Map each key that validation reads to its field. Empty if the library does not validate input."""
         return {}

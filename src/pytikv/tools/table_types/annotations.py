@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from pytikv.model.records.fields import classes_of, view_of
 from pytikv.model.records.hints import aliased, arms, arms_but_none, class_of, is_a, reachable
+from pytikv.model.records.libraries import library_of
 from pytikv.model.records.values import is_text_of_pydantic
 from pytikv.model.schema.definition.source import is_plain_name
 
@@ -144,6 +145,8 @@ def _converted_from(arm: Any) -> list[Any]:
         return [str]
     if is_a(arm, tuple) and (class_of(arm) is not tuple or _converts_members(arm)):
         return [tuple[Any, ...]]
+    if plain := library_of(arm).plain_class(arm):
+        return [plain]
     return []
 
 

@@ -367,7 +367,6 @@ NEW = {f"check {name}": {"checks": {"rule": rule(c)}} for name, rule in DIVERGEN
 NEW |= {
     "where": {"index": [Index("code", where=c.coupon == "SPRING", name="rule")]},
     "each": {"index": [Index("times", each="times", name="rule")]},
-    "nested time": {"index": [Index(c.home.since, name="rule")]},
     "map value": {"index": [Index(c.notes["a"], name="rule")]},
     "function": {"index": [Index("coupon.lower()", name="rule")]},
 }

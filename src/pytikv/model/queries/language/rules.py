@@ -297,6 +297,7 @@ def divergent_index_error(index: IndexSchema, records: Records[Any]) -> RowError
 
 def _check_part(types: FieldTypes[Any], term: Term, *, is_each: bool) -> None:
     _refuse_holder(types.records, term, of_elements=is_each)
+    _refuse_struct(types, term)
     classes = _column(types, term)._type.classes or ()
     if not is_each and not all(cls is type(None) or scalar_of(cls) for cls in classes):
         raise RowError(f"keys cannot hold the values of {term!r}")
@@ -304,6 +305,8 @@ def _check_part(types: FieldTypes[Any], term: Term, *, is_each: bool) -> None:
 
 def _as_in_query(types: FieldTypes[Any], comparison: In | Comparison) -> Expression:
     """Return `comparison` with its constants rounded. Raises RowError or WrongType if that leaves it divergent."""
+    for term in sorted(comparison.terms, key=repr):
+        _refuse_struct(types, term)
     in_query = expression_of(_condition(types, comparison))
     # Whether a message is set means the same in a rule and in a query.
     if isinstance(comparison, In) and comparison.values <= {None} and not comparison.term.functions:
@@ -326,17 +329,20 @@ def _refuse_holder(records: Records[Any], term: Term, *, of_elements: bool) -> N
             f"a rule cannot read the {holder.__name__} messages in {term!r}, so copy their values to a field"
         )
     if holder is not None:
-        member = "seconds" if hasattr(holder(), "seconds") else "value"
-        inner = Term(term.field, (*term.members, member), term.functions)
+        inner = records.term_in_holder(term.text)
         raise RowError(f"a rule does not look into the {holder.__name__} message, so write {inner!r} for {term!r}")
+
+
+def _refuse_struct(types: FieldTypes[Any], term: Term) -> None:
+    for depth in range(len(term.members)):
+        classes = _column(types, Term(term.field, term.members[:depth]))._type.classes or ()
+        if any(cls is not dict and issubclass(cls, Mapping) for cls in classes):
+            raise RowError(f"{term!r} looks into a Struct, which a rule cannot do, so copy the value to a field")
 
 
 def _column(types: FieldTypes[Any], term: Term) -> Column:
     column = types.column(term.field)
     for name in term.members:
-        classes = column._type.classes or ()
-        if any(cls is not dict and issubclass(cls, Mapping) for cls in classes):
-            raise RowError(f"{term!r} looks into a Struct, which a rule cannot do, so copy the value to a field")
         column = column[name]
     for name in term.functions:
         column = column._called(name)

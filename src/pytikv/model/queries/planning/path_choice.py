@@ -191,6 +191,8 @@ class PathChoice[R]:
                 f"conditions that an index can use (equality, startswith), or {scan}"
             )
         advice = f"add an index, or {scan}"
+        if inner := next(filter(None, map(self._records.term_in_holder, usable)), None):
+            advice = f"index {inner!r} and compare that in the query, or {scan}"
         if any(Term.parse(name).field not in self._records.fields for name in usable):
             advice += ". A property cannot be indexed: store its value in a field, or use a column expression"
         return error(f"has no key or index that begins with {' or '.join(usable)}: {advice}")
@@ -229,6 +231,8 @@ class PathChoice[R]:
         """
         error, order = self._records.error, ", ".join(map(spelled_part, self._shape.order))
         for part in self.ordering.parts:
+            if inner := self._records.term_in_holder(part.field):
+                return error(f"cannot be a part of an index: index {inner!r} and order by that. {_SORT}", part.field)
             if not self._can_index(part.field):
                 return error(f"cannot be a part of an index, so order_by cannot use it. {_SORT}", part.field)
         if self._shape.named is not None:

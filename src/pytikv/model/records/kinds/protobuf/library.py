@@ -42,6 +42,10 @@ class _Messages(_Containers):
     def aliases(self, cls: Any) -> dict[str, str]:
         return {one.json_name: one.name for one in cls.DESCRIPTOR.fields if one.json_name not in _hints_of(cls)}
 
+    def plain_class(self, cls: Any) -> type | None:
+        found = type(plain(cls()))
+        return None if found is cls else found
+
     def picker(self, names: Collection[str]) -> Callable[[Any], Iterable[Any]]:
         return lambda record: message_values(record).values()
 
