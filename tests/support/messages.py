@@ -70,5 +70,5 @@ def _set_type(field, name, enums):
     if name.islower():
         field.type = Proto.Type.Value(f"TYPE_{name.upper()}")
         return
-    field.type = Proto.TYPE_ENUM if name in enums else Proto.TYPE_MESSAGE
+    field.type = Proto.TYPE_ENUM if name in (*enums, "google.protobuf.NullValue") else Proto.TYPE_MESSAGE
     field.type_name = f".{name}" if name.startswith("google.") else f".tests.{name}"

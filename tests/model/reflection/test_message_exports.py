@@ -59,6 +59,25 @@ def test_scalars_and_maps_without_the_class(db, tmp_path, suffix):
     assert_loads_back(db, table, Table.reflect(db, "row"), tmp_path / f"rows.{suffix}")
 
 
+NULLABLE = "oneof kind google.protobuf.NullValue none = 2; oneof kind string data = 3"
+
+
+@each_format
+def test_a_null_value_in_a_oneof(db, tmp_path, suffix):
+    cls = message(f"int64 id = 1; {NULLABLE}; Nick nick = 4", Nick=NULLABLE)
+    table = Table("row", cls, key="id")
+    table.put_many(db, [cls(id=1, none=0, nick={"none": 0}), cls(id=2, data="x", nick={}), cls(id=3)])
+    for source in (table, Table.reflect(db, "row")):
+        assert_loads_back(db, table, source, tmp_path / f"rows.{suffix}")
+
+
+def test_null_beside_another_member_of_its_oneof_is_unset(db):
+    cls = message(f"int64 id = 1; {NULLABLE}")
+    table = Table("row", cls, key="id")
+    load(db, table, [{"id": 1, "none": None, "data": "x"}, {"id": 2, "none": None, "data": None}])
+    assert table.select().all(db) == [cls(id=1, data="x"), cls(id=2)]
+
+
 def test_both_exports_are_protobufs_json(db, tmp_path):
     table, rows = table_with("Struct")
     table.put(db, rows[2])

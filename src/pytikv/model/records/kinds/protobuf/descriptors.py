@@ -8,6 +8,7 @@ PACKAGE: Final = "google.protobuf."
 TIMESTAMP: Final = PACKAGE + "Timestamp"
 DURATION: Final = PACKAGE + "Duration"
 TIMES: Final = (TIMESTAMP, DURATION)
+NULL_VALUE: Final = PACKAGE + "NullValue"
 WRAPPERS: Final = "google/protobuf/wrappers.proto"
 DOCUMENTS: Final = frozenset(PACKAGE + name for name in ("Struct", "Value", "ListValue"))
 WITH_OWN_JSON: Final = DOCUMENTS | {PACKAGE + "FieldMask", PACKAGE + "Any"}
@@ -28,10 +29,15 @@ def has_own_json(cls: Any) -> bool:
 
 
 def bare_json_fields(cls: Any) -> frozenset[str]:
-    """Return the fields whose message JSON writes as a bare value, such as `Value`, `BoolValue` and `FieldMask`."""
-    names = {field.name: getattr(field.message_type, "full_name", "") for field in cls.DESCRIPTOR.fields}
+    """Return the fields whose type JSON writes as a bare value, such as `Value`, `BoolValue` and `FieldMask`."""
+    names = {field.name: type_name(field) for field in cls.DESCRIPTOR.fields}
     bare = ("Value", "FieldMask")
     return frozenset(name for name, one in names.items() if one.startswith(PACKAGE) and one.endswith(bare))
+
+
+def type_name(field: Any) -> str:
+    """Return the full name of the message or enum in a field, or "" for a scalar."""
+    return str(getattr(field.message_type or field.enum_type, "full_name", ""))
 
 
 def is_repeated(field: Any) -> bool:

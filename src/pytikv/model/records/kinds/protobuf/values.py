@@ -18,6 +18,7 @@ from pytikv.model.records.kinds.protobuf.descriptors import (
     AS_BYTES,
     DOCUMENTS,
     DURATION,
+    NULL_VALUE,
     PACKAGE,
     TIMES,
     TIMESTAMP,
@@ -27,6 +28,7 @@ from pytikv.model.records.kinds.protobuf.descriptors import (
     is_message,
     is_repeated,
     protobuf_class,
+    type_name,
 )
 
 _EPOCH: Final = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
@@ -112,7 +114,7 @@ def filled[M](message: M, members: Mapping[str, Any], *, is_json: bool = False) 
                 continue
             raise ValueError(f"its message has no field {name!r}")
         field, oneof, skips_none, assign = setters[name]
-        if value is None and skips_none:
+        if value is None and (skips_none or _lists_oneof(described, oneof, members)):
             continue
         try:
             if oneof and chosen.setdefault(oneof, field) != field:
@@ -124,13 +126,18 @@ def filled[M](message: M, members: Mapping[str, Any], *, is_json: bool = False) 
     return message
 
 
+def _lists_oneof(message: Any, oneof: str, members: Mapping[str, Any]) -> bool:
+    """Return True if `members` names several fields of `oneof`, as a row without the class does. None is unset then."""
+    return bool(oneof) and sum(field.name in members for field in message.oneofs_by_name[oneof].fields) > 1
+
+
 @functools.lru_cache(1024)
 def _setters(message: Any, is_json: bool) -> dict[str, tuple[str, str, bool, Callable[[Any, Any], None]]]:
     found = {}
     for field in message.fields:
         oneof = getattr(field.containing_oneof, "name", "")
-        # In JSON, null is one of the things that a `Value` can hold.
-        is_value = getattr(field.message_type, "full_name", "") == PACKAGE + "Value" and not is_repeated(field)
+        # In JSON, null is one of the things that a `Value` can hold, and the only member of `NullValue`.
+        is_value = type_name(field) in (PACKAGE + "Value", NULL_VALUE) and not is_repeated(field)
         skips_none = not is_value if is_json else field.has_presence
         found[field.name] = (field.name, oneof, skips_none, _setter(field, is_json))
     return {field.json_name: found[field.name] for field in message.fields if is_json} | found
@@ -265,6 +272,8 @@ def _scalar_converter(field: Any, is_json: bool) -> Callable[[Any], Any]:
     def convert(value: Any) -> Any:
         if type(value) is cls:
             return value
+        if value is None and is_json and type_name(field) == NULL_VALUE:
+            return 0
         value = plain(value)
         if isinstance(value, str) and enum is not None and (is_json or not value.lstrip("-").isdigit()):
             return enum_number(enum, value)
@@ -297,7 +306,9 @@ def enum_number(enum: Any, text: str) -> int:
 
 
 def _bytes_of_text(text: str) -> bytes:
-    return base64.b64decode(text + "=" * (-len(text) % 4), b"-_", validate=True)
+    # Protobuf's JSON allows both alphabets, with or without padding.
+    standard = text.replace("-", "+").replace("_", "/")
+    return base64.b64decode(standard + "=" * (-len(text) % 4), validate=True)
 
 
 def own_text(cls: Any, text: str) -> Any:
