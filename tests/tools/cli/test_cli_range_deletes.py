@@ -66,8 +66,8 @@ def test_keys_that_others_insert_meanwhile_make_no_step_fail(url, monkeypatch):
             while late:
                 other.run(pytikv.Transaction.put, late.pop(), b"x")
 
-    async def delete_beside_an_insert(txn, start, end):
-        keys = await delete_first(txn, start, end)
+    async def delete_beside_an_insert(txn, *limits):
+        keys = await delete_first(txn, *limits)
         elsewhere(insert)
         return keys
 
@@ -78,10 +78,10 @@ def test_keys_that_others_insert_meanwhile_make_no_step_fail(url, monkeypatch):
 def test_a_failure_half_way_says_so(url, monkeypatch):
     calls = iter(range(1))
 
-    def fail_second(txn, start, end):
+    def fail_second(txn, *limits):
         if next(calls, None) is None:
             raise pytikv.ServerError("too late")
-        return delete_first(txn, start, end)
+        return delete_first(txn, *limits)
 
     monkeypatch.setattr("pytikv.client.txn.admin.range_deletes.delete_first", fail_second)
     done = run("txn", "delete-prefix", "--all", "--yes", "--url", url)

@@ -116,8 +116,8 @@ def test_range_deletes_of_many_steps_survive_faults(monkeypatch):
 def test_a_range_delete_that_skips_a_key_is_found(monkeypatch):
     delete_first = range_deletes.delete_first
 
-    async def without_the_first_key(txn, start, end):
-        return await delete_first(txn, start + b"\0", end)
+    async def without_the_first_key(txn, start, *limits):
+        return await delete_first(txn, start + b"\0", *limits)
 
     monkeypatch.setattr(watch_simulation, "_DELETER_SHARE", 1.0)
     monkeypatch.setattr(range_deletes, "delete_first", without_the_first_key)

@@ -17,6 +17,7 @@ from pytikv.client.txn.admin import range_deletes
 from pytikv.client.txn.admin.deletion_notes import decode_note
 from pytikv.client.txn.backend.background import Background
 from pytikv.client.unfinished import DELETION_NOTE_PREFIX, RECORD_PREFIX, RESERVED_PREFIX
+from tests.jobs.order_jobs import elsewhere
 from tests.support.txn_world import Fault, error_of, simulated
 
 CALLS = ["delete_range", "unsafe_destroy_range"]
@@ -96,7 +97,7 @@ async def test_no_scan_returns_to_deleted_keys(node, monkeypatch):
 async def test_a_delete_does_not_follow_a_writer_that_appends(node, monkeypatch, appended, last_key):
     """The writer appends at the end of the first of two regions, before each step."""
 
-    async def append_and_delete(txn, start, end):
+    async def append_and_delete(txn, start, *limits):
         assert len(written) < 10 * appended, "the delete does not end"
         if start < b"m":
             keys = [b"k9%03d" % (len(written) + number) for number in range(appended)]
@@ -104,7 +105,7 @@ async def test_a_delete_does_not_follow_a_writer_that_appends(node, monkeypatch,
             async with node.begin() as other:
                 await other.batch_put(dict.fromkeys(keys, b"v"))
                 await other.delete(b"l")
-        return await delete_step(txn, start, end)
+        return await delete_step(txn, start, *limits)
 
     written, delete_step = [], range_deletes.delete_first
     node.store.split(b"m")
@@ -114,6 +115,27 @@ async def test_a_delete_does_not_follow_a_writer_that_appends(node, monkeypatch,
     monkeypatch.setattr(range_deletes, "delete_first", append_and_delete)
     await range_deletes.delete_range(node, b"k", b"zz")
     assert await node.read(*keys, b"z", written[-1]) == [None] * 11 + [b"v"]
+
+
+def test_steps_shrink_beside_updates_and_grow_again(monkeypatch):
+    """Among the first 20 keys, another client updates the last key of each attempt that has more than two."""
+
+    async def delete_beside_an_update(txn, start, *limits):
+        keys = await delete_step(txn, start, *limits)
+        sizes.append(len(keys))
+        assert sizes[:3] != [32] * 3, "the steps do not shrink"
+        if len(keys) > 2 and start < b"k020":
+            elsewhere(put, other, {keys[-1]: b"new"})
+        return keys
+
+    sizes, delete_step, url = [], range_deletes.delete_first, "embedded://:memory:updated"
+    monkeypatch.setattr(range_deletes, "_MOST_PAIRS", 32)
+    monkeypatch.setattr(range_deletes, "delete_first", delete_beside_an_update)
+    with pytikv.connect(url) as db, pytikv.connect(url) as other:
+        put(db, {b"k%03d" % number: b"v" for number in range(200)})
+        db.delete_range(b"k", b"l")
+        assert stored(db) == {}
+    assert (sizes[:4], sizes[-3:-1]) == ([32, 8, 2, 4], [32, 32])
 
 
 @simulated

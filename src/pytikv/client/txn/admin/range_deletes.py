@@ -28,7 +28,7 @@ from pytikv.client.txn.admin.locks import release_range
 from pytikv.client.txn.admin.range_task import OnProgress, RangeTask
 from pytikv.client.txn.backend.background import Background
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.options import ReadOptions, txn_options
+from pytikv.client.txn.options import ReadOptions, TxnOptions, txn_options
 from pytikv.client.txn.retries.attempts import Attempts
 from pytikv.client.txn.retries.loop import run_retried
 from pytikv.client.txn.snapshot import AsyncSnapshot
@@ -87,23 +87,16 @@ async def delete_range(
     codec = backend.codec
     spared = codec.encode_range(*(_RESERVED if start < RESERVED_PREFIX else _NOTES))
 
-    stops: dict[bytes, bytes] = {}
+    parts: dict[bytes, _Part] = {}
 
     async def step(piece: Piece, _: Call) -> tuple[int, bytes | None]:
         for low, high in outside((piece.start_key, piece.end_key), spared):
             first = codec.decode_key(low)
-            if high not in stops:
+            if high not in parts:
                 # Without the keyspace's prefix, nothing is left of the end of a whole keyspace.
-                stops[high] = await _after_last_key(backend, first, high[len(codec.prefix) :])
-            if first >= stops[high]:
-                continue
-            bounds, tries = (first, stops[high]), Attempts(backend, attempts, is_own=True)
-            if keys := await run_retried(AsyncTransaction, backend, delete_first, bounds, tries, lambda: options):
-                rest = keys[-1] + b"\0"
-                if len(keys) < _MOST_PAIRS and rest < stops[high]:
-                    # If another client has deleted the last key, there is room to append below it.
-                    stops[high] = await _after_last_key(backend, rest, stops[high])
-                return len(keys), codec.encode_key(rest)
+                parts[high] = _Part(backend, await _after_last_key(backend, first, high[len(codec.prefix) :]))
+            if keys := await parts[high].step(first, Attempts(backend, attempts, is_own=True), options):
+                return len(keys), codec.encode_key(keys[-1]) + b"\0"
         return 0, None
 
     try:
@@ -115,6 +108,34 @@ async def delete_range(
         await delete_range(backend, JOB_PREFIX, RECEIPT_PREFIX, attempts=attempts, **given)
 
 
+class _Part:
+    """The steps that delete the keys of one region, up to `end`.
+
+    Any write to a step's keys makes the step conflict. So each retry takes fewer keys, and each success allows more.
+    """
+
+    def __init__(self, backend: TxnBackend, end: bytes) -> None:
+        self._backend = backend
+        self._end = end
+        self._size = self._next_size = _MOST_PAIRS
+
+    async def step(self, start: bytes, tries: Attempts, options: TxnOptions) -> list[bytes]:
+        """Delete the next keys from `start` on, and return them in order."""
+        if start >= self._end:
+            return []
+        keys = await run_retried(AsyncTransaction, self._backend, self._attempt, (start,), tries, lambda: options)
+        self._next_size = min(2 * self._size, _MOST_PAIRS)
+        if 0 < len(keys) < self._size and (rest := keys[-1] + b"\0") < self._end:
+            # If another client has deleted the last key, there is room to append below it.
+            self._end = await _after_last_key(self._backend, rest, self._end)
+        return keys
+
+    async def _attempt(self, txn: AsyncTransaction, start: bytes) -> list[bytes]:
+        self._size = self._next_size
+        self._next_size = max(self._size // 4, 1)
+        return await delete_first(txn, start, self._end, self._size)
+
+
 async def _after_last_key(backend: TxnBackend, start: bytes, end: bytes) -> bytes:
     """Return the successor of the last key in `[start, end)`, or `start` if the range is empty."""
     pairs = AsyncSnapshot(backend, None, ReadOptions()).scan(start, end, limit=1, keys_only=True, reverse=True)
@@ -122,8 +143,8 @@ async def _after_last_key(backend: TxnBackend, start: bytes, end: bytes) -> byte
     return keys[0] + b"\0" if keys else start
 
 
-async def delete_first(txn: AsyncTransaction, start: bytes, end: bytes) -> list[bytes]:
-    """Delete the first keys of `[start, end)`, up to the size limits of one step. Return them in order."""
+async def delete_first(txn: AsyncTransaction, start: bytes, end: bytes, most: int | None = None) -> list[bytes]:
+    """Delete the first keys of `[start, end)`, up to `most` or the limits of one step. Return them in order."""
     keys: list[bytes] = []
     # The size of one pair shows how many to ask for. A whole page of large values would be read again by each call.
     size, wanted = 0, 1
@@ -134,7 +155,7 @@ async def delete_first(txn: AsyncTransaction, start: bytes, end: bytes) -> list[
             break
         added = sum(found.values())
         size += added
-        wanted = min(_MOST_PAIRS - len(keys), (_MOST_BYTES - size) * len(found) // max(added, 1) + 1)
+        wanted = min((most or _MOST_PAIRS) - len(keys), (_MOST_BYTES - size) * len(found) // max(added, 1) + 1)
     await txn.batch_delete(keys)
     return keys
 
