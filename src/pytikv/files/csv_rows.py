@@ -369,9 +369,10 @@ class CsvRecords:
 
     def _has_stray_quotes(self, cells: list[str], lines: Sequence[str]) -> bool:
         written = _as_written(cells, lines, self.delimiter)
-        if not may_be_joined(written, self.delimiter, self._told_apart):
-            return False
-        return not self.trusts_quotes(is_prose(written, self.delimiter))
+        # In a padded file, a space follows the separators of rows too.
+        for_prose = not self.is_padded and is_prose(written, self.delimiter)
+        is_doubtful = may_be_joined(written, self.delimiter, self._told_apart, for_prose=for_prose)
+        return is_doubtful and not self.trusts_quotes(for_prose)
 
     def _with_nulls(self, cells: list[str], lines: Sequence[str]) -> list[str]:
         """Turn quoted null markers and blanks into `QuotedText`. The raw `lines` show which cells were quoted."""

@@ -21,14 +21,12 @@ _LINE_END: Final = re.compile(r"\r\n|\r|\n")
 _DIGIT: Final = re.compile(r"\d")
 
 
-def may_be_joined(written: Sequence[str], delimiter: str, nulls: Collection[str]) -> bool:
+def may_be_joined(written: Sequence[str], delimiter: str, nulls: Collection[str], *, for_prose: bool = False) -> bool:
     """Return True if a record, judged on its own, may be several rows that stray quotes have joined."""
     cells = list(map(_content, written))
     if not any(_has_rows(cells, at, delimiter) for at in range(len(cells))):
         return False
-    return has_bare_quote(written) or not shows_purpose(
-        written, delimiter, nulls, for_prose=is_prose(written, delimiter)
-    )
+    return has_bare_quote(written) or not shows_purpose(written, delimiter, nulls, for_prose=for_prose)
 
 
 def has_bare_quote(written: Sequence[str]) -> bool:

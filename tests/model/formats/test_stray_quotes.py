@@ -131,3 +131,8 @@ def test_a_load_that_continues_knows_the_quotes_of_the_rows_that_it_skips(db, tm
         load(db, people, path, checkpoint=tmp_path / "state")
     load(db, people, path, checkpoint=tmp_path / "state", max_errors=1)
     assert people.get(db, "ann") == Person(*ANN)
+
+
+def test_the_rows_of_a_padded_file_are_no_prose(tmp_path):
+    [reason] = refusals_of(tmp_path, 'id, title, stock\n1, "a,b", "wide\n2, hose, long\n3, tube, 12"\n')
+    assert reason.startswith("lines 2 to 4 ")
