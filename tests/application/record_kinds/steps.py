@@ -547,6 +547,9 @@ class _Steps:
         wrong = self._wrong_cells(records[0]) if format_ != "parquet" and draw.chance(0.35) else {}
 
         def meaning(model: Model) -> int:
+            has_true = any(isinstance(one, _Bad) and one.value is True for one in wrong.values())
+            if has_true and format_ != "csv" and model.has_limit("validation in loads"):
+                raise Inapplicable
             written = 0
             for record in records:
                 if record is records[0] and any(isinstance(one, _Bad) for one in wrong.values()):
