@@ -545,10 +545,12 @@ class _Steps:
         count = 1 if any(index.is_unique for index in self._indexes) else 3
         records = [_to_microseconds(draw.row, record) for record in self._records(count)]
         wrong = self._wrong_cells(records[0]) if format_ != "parquet" and draw.chance(0.35) else {}
+        bad = [one.value for one in wrong.values() if isinstance(one, _Bad)]
+        convertible = {"jsonl": [True], "dicts": [True, *cells.WRONG_CELLS["bytes"]]}.get(format_, [])
+        is_convertible = any(one is other for one in bad for other in convertible)
 
         def meaning(model: Model) -> int:
-            has_true = any(isinstance(one, _Bad) and one.value is True for one in wrong.values())
-            if has_true and format_ != "csv" and model.has_limit("validation in loads"):
+            if is_convertible and model.has_limit("validation in loads"):
                 raise Inapplicable
             written = 0
             for record in records:

@@ -10,6 +10,7 @@ import pytest
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
 from pytikv.model import (
+    CheckViolation,
     Count,
     CursorError,
     Desc,
@@ -312,3 +313,12 @@ def test_by_prefers_the_field_itself_and_does_not_choose_between_computed_parts(
     twice = Table("twice", User, key="id", unique=[c.email.lower(), c.email.casefold()])
     with pytest.raises(RowError, match=r"several unique indexes .*email\.lower\(\); email\.casefold\(\)\): use select"):
         twice.by(db, email="a")
+
+
+def test_a_rule_may_look_for_a_key_in_a_dict_of_records(db):
+    part = dataclasses.make_dataclass("Part", [("size", int)])
+    kit = dataclasses.make_dataclass("Kit", [("id", int), ("parts", dict[int, part])])
+    kits = Table("kit", kit, key="id", checks={"has_base": columns(kit).parts.contains(1)})
+    kits.put(db, kit(1, {1: part(5)}))
+    with pytest.raises(CheckViolation):
+        kits.put(db, kit(2, {2: part(5)}))
