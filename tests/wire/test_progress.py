@@ -21,6 +21,14 @@ def test_updates_count_until_they_cover_the_request():
     assert progress.moved(15, None, STREAM) == 15
 
 
+def test_pongs_count_for_all_streams_until_they_cover_the_request():
+    progress = Progress()
+    progress.note_update(10.1, STREAM, 400, unread=400)
+    for second in range(11, 20):
+        progress.note_update(second, 0, 100, unread=400)
+    assert moved(progress) == 19
+
+
 def test_other_responses_add_only_the_time_of_their_transfer():
     progress = Progress()
     progress.note_receiving(8, 10.5)

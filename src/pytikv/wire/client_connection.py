@@ -30,7 +30,7 @@ from pytikv.wire.config import ChannelConfig, Keepalive
 from pytikv.wire.diagnose import explain_connect_error, may_be_http2, tls_alert, what_speaks
 from pytikv.wire.errors import ConnectFailed, ConnectionLost, RpcError, Status
 from pytikv.wire.http2.connection import Connection, ConnectionHandler
-from pytikv.wire.http2.frames import ErrorCode, ProtocolError
+from pytikv.wire.http2.frames import PROBE_BYTES, ErrorCode, ProtocolError
 from pytikv.wire.http2.streams import Stream, StreamSink
 from pytikv.wire.progress import Progress
 from pytikv.wire.request_headers import Metadata, RequestHeaders
@@ -404,6 +404,10 @@ class ClientConnection(ConnectionHandler):
         """Record the progress of sending."""
         unread = self.engine.peer_stream_window - stream.send_window + stream.queued_bytes
         self.progress.note_update(self._keepalive.heard, stream.id, increment, unread)
+
+    def on_probe_answered(self, unread: int) -> None:
+        """Record the progress of sending."""
+        self.progress.note_update(self._keepalive.heard, 0, PROBE_BYTES, unread)
 
     def on_settings(self) -> None:
         """Start waiting calls: the server may allow more streams now."""

@@ -1,15 +1,16 @@
 """Moves the deadline of a request by the time in which its connection was transferring data for it. No I/O.
 
 * *Sending.* The peer reports what it has read in window updates. The wait for a response starts again with each
-  update, until the updates cover all bytes that were on their way when the request began.
+  update, until the updates cover all bytes that were on their way when the request began. gRPC's C core, which TiKV
+  uses, grants the window for a whole message at its start, and is then silent. So long data has PINGs in between, and
+  their responses count as the updates of stream 0.
 * *Receiving.* Responses share the connection, and each shows its request only when it is complete. So all time in the
   middle of any response is added. On a fast link that is very little, and a request that the server never answers
   still times out, however many others it answers.
 
 Only large transfers are recorded, and the records are read only when a deadline has passed.
 
-Limit: a server sends an update after about half of its window, which is a megabyte or two. A link that carries less
-than that before the deadline shows no progress in sending.
+Limit: a link that carries less than `frames.PROBE_BYTES` before the deadline shows no progress in sending.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ class Progress:
         self._receiving: deque[tuple[float, float]] = deque(maxlen=_MAX_RECORDS)
 
     def note_update(self, now: float, stream_id: int, size: int, unread: int) -> None:
-        """Note that the peer has read `size` bytes of a stream."""
+        """Note that the peer has read `size` bytes of a stream, or of the connection (0)."""
         self._updates.append(_Update(now, stream_id, size, unread))
 
     def note_receiving(self, since: float, now: float) -> None:
@@ -57,7 +58,7 @@ class Progress:
         if leeway is None:
             return deadline
         began, latest = leeway
-        sent_at = self._last_sending(began, stream_id)
+        sent_at = max(self._last_sending(began, stream_id), self._last_sending(began, 0))
         receiving = takewhile(lambda period: period[1] > sent_at, reversed(self._receiving))
         receiving_s = sum(end - max(start, sent_at) for start, end in receiving)
         return max(deadline, min(latest, deadline + (sent_at - began) + receiving_s))

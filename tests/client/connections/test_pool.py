@@ -576,12 +576,12 @@ def test_an_address_that_ends_pinged_connections_is_pinged_less(fakes, run) -> N
         for _ in range(3):
             channel = await pool.open_dedicated(member.address, rt.now() + 20)
             await channel.unary(GET_MEMBERS, b"", deadline=rt.now() + 20)
-            seen.append(channel.config.keepalive)
+            seen.append((channel.config.keepalive, channel.config.http2.sends_probes))
             member._do(end_for_pings())
             while channel.usable:
                 await rt.sleep(0.001)
             pool.close_dedicated(channel)
-        assert seen == [2.0, 4.0, 8.0]
+        assert seen == [(2.0, True), (4.0, False), (8.0, False)]
         await pool.close()
 
     run(main)

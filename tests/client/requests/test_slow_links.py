@@ -9,6 +9,7 @@ import pytest
 import pytikv
 from pytikv.testing.sim_network import Network, SimTransport
 from pytikv.tools.simulation.fleet import store_name
+from pytikv.wire.http2.frames import Http2Config
 from tests.support.scenes import play
 
 __all__ = ["play"]
@@ -57,6 +58,23 @@ def test_a_large_request_and_a_large_response_are_sent_once(play, client_bytes, 
             await kv.put(b"a", VALUE)
             assert await kv.get(b"a") == VALUE
         assert sum(client_bytes) < 2.01 * len(VALUE)
+
+    play(script)
+
+
+@pytest.mark.parametrize("way", ["shared stream", "own stream"])
+def test_a_store_that_grants_the_whole_window_at_once_shows_progress_by_pings(play, client_bytes, monkeypatch, way):
+    """TiKV sends nothing by itself while it reads a message."""
+    windows = {"stream_window": 1 << 30, "connection_window": 1 << 30, "max_frame_size": (1 << 24) - 1}
+    monkeypatch.setattr("pytikv.wire.config.Http2Config", lambda **given: Http2Config(**given | windows))
+
+    async def script(scene):
+        limits = {"rpc_timeout": RPC_TIMEOUT_S, "keepalive_time": 1, "keepalive_timeout": 1}
+        kv = await scene.connect(**limits, token_without_tls=True)
+        await kv.put(b"a", b"")
+        with pytikv.context(user_token="token") if way == "own stream" else contextlib.nullcontext():
+            await scene.rt.gather(kv.put(b"a", VALUE), kv.put(b"b", b"1"))
+        assert sum(client_bytes) < 1.01 * len(VALUE)
 
     play(script)
 

@@ -214,9 +214,11 @@ class Connector:
 
     def _channel_config(self, state: Address) -> ChannelConfig:
         config = self._settings.channel
-        if state.keepalive_s <= config.keepalive:
+        if not state.keepalive_s:
             return config
-        return dataclasses.replace(config, keepalive=state.keepalive_s)
+        # This server limits the rate of pings.
+        http2 = dataclasses.replace(config.http2, sends_probes=False)
+        return dataclasses.replace(config, keepalive=max(config.keepalive, state.keepalive_s), http2=http2)
 
     def is_fresh(self, channel: ClientChannel) -> bool:
         """Return whether a channel is usable, and was not idle for so long that a gateway may have forgotten it.

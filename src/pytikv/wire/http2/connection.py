@@ -56,6 +56,7 @@ from pytikv.wire.http2.headers import (
 )
 from pytikv.wire.http2.streams import MAY_RECEIVE, MAY_SEND, NO_SINK, State, Stream, StreamSink
 
+_PROBE_PING: Final = b"pytikv\x00\x02"
 _BANDWIDTH_PING: Final = bytes((2, 4, 16, 16, 9, 14, 7, 7))
 """The PING with which a server in Go, such as PD, finds out whether to enlarge its windows. It has no timeout.
 
@@ -86,6 +87,9 @@ class ConnectionHandler:
     def on_large_update(self, stream: Stream, increment: int) -> None:
         """The peer has read much of a stream. Its window has not grown yet."""
 
+    def on_probe_answered(self, unread: int) -> None:
+        """The peer has read another `PROBE_BYTES`, of about `unread` bytes that were sent or queued."""
+
     def on_settings(self) -> None:
         """The peer's SETTINGS arrived. `max_streams` may have changed."""
 
@@ -112,6 +116,9 @@ class Connection:
         self._unsent_replies = 0
         self._reset_ids: dict[int, None] = {}
         self._block_prefix = b""
+        self._sends_probes = client and config.sends_probes
+        self._unprobed_bytes = 0
+        self._unanswered_probes = 0
 
         self.client = client
         self.handler = handler
@@ -332,8 +339,18 @@ class Connection:
         self.out.append(frames.frame_header(size, FrameType.DATA, flags, stream.id))
         self.out.append(chunk)
         if last:
+            self._unprobed_bytes = 0
             self._drained(stream)
+        elif self._sends_probes:
+            self._probe(size)
         return not last
+
+    def _probe(self, sent_bytes: int) -> None:
+        self._unprobed_bytes += sent_bytes
+        if self._unprobed_bytes >= frames.PROBE_BYTES:
+            self._unprobed_bytes -= frames.PROBE_BYTES
+            self._unanswered_probes += 1
+            self.ping(_PROBE_PING)
 
     def _drained(self, stream: Stream) -> None:
         self._blocked.pop(stream.id, None)
@@ -459,7 +476,8 @@ class Connection:
         elif key == Setting.MAX_FRAME_SIZE:
             if not frames.DEFAULT_MAX_FRAME_SIZE <= value <= frames.LARGEST_MAX_FRAME_SIZE:
                 raise ProtocolError(ErrorCode.PROTOCOL_ERROR, "an illegal MAX_FRAME_SIZE")
-            self.peer_max_frame_size = value
+            # A probe can stand only between frames.
+            self.peer_max_frame_size = min(value, frames.PROBE_BYTES)
         elif key == Setting.MAX_CONCURRENT_STREAMS:
             self.max_streams = value
         elif key == Setting.ENABLE_PUSH:
@@ -487,6 +505,10 @@ class Connection:
             raise ProtocolError(ErrorCode.PROTOCOL_ERROR, "PING on a stream")
         if len(payload) != 8:
             raise ProtocolError(ErrorCode.FRAME_SIZE_ERROR, "PING with a wrong size")
+        if flags & Flag.ACK and payload == _PROBE_PING and self._unanswered_probes:
+            self.handler.on_probe_answered(self._unanswered_probes * frames.PROBE_BYTES + self.queued_bytes)
+            self._unanswered_probes -= 1
+            return
         self._take_cheap()
         if flags & Flag.ACK:
             self.handler.on_pong(payload)

@@ -19,6 +19,8 @@ LARGEST_MAX_FRAME_SIZE: Final = (1 << 24) - 1
 DEFAULT_WINDOW: Final = 65_535
 LARGE_UPDATE: Final = 1 << 14
 """A window update from this size on shows the progress of a transfer. Smaller ones come with most responses."""
+PROBE_BYTES: Final = 1 << 19
+"""Within long data, a client sends a PING after each so many bytes. The response shows that they have arrived."""
 MAX_WINDOW: Final = (1 << 31) - 1
 MAX_STREAM_ID: Final = (1 << 31) - 1
 
@@ -179,7 +181,7 @@ def window_update_frame(stream_id: int, increment: int) -> bytes:
 class Http2Config:
     """Limits of one connection: sizes in bytes, rates per second.
 
-    `assumed_max_streams` applies until the peer's SETTINGS arrive.
+    `assumed_max_streams` applies until the peer's SETTINGS arrive. `sends_probes` is for clients; see `PROBE_BYTES`.
     """
 
     stream_window: int = 8 << 20
@@ -196,6 +198,7 @@ class Http2Config:
     resets_burst: int = 2000
     resets_per_second: float = 500.0
     remembered_resets: int = 2000
+    sends_probes: bool = True
 
     def __post_init__(self) -> None:
         for name, low, high in (
