@@ -206,6 +206,24 @@ MISTAKES = [
 ]
 
 
+@pytest.mark.parametrize("function", [Sum, Avg])
+def test_a_nested_or_computed_value_that_is_no_number_is_refused_without_rows(db, new_prefix, function):
+    @dataclasses.dataclass
+    class Shop:
+        id: int
+        name: str
+        labels: dict[str, str]
+        places: dict[str, Place]
+
+    shops = Table("shop", Shop, key="id", prefix=new_prefix())
+    query, c = shops.select(), shops.c
+    for column in (c.labels["a"], c.name.lower(), c.places["a"]):
+        with pytest.raises(RowError, match="needs numbers"):
+            query.aggregate(db, n=function(column))
+    shops.put(db, Shop(1, "ab", {}, {"a": Place(3)}))
+    assert query.aggregate(db, n=function(c.places["a"].floor), m=function(c.name.length())) == {"n": 3, "m": 2}
+
+
 def test_a_mistake_gets_an_error_that_names_it(db, orders):
     for mistake, error, text in MISTAKES:
         with pytest.raises(error, match=text):

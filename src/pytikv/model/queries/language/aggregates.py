@@ -16,7 +16,7 @@ from pytikv.codec.tuples import Desc
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import shown
 from pytikv.model.queries.language.arguments import check_choice
-from pytikv.model.queries.language.columns import Column, FieldTypes, has_elements, name_of
+from pytikv.model.queries.language.columns import Column, FieldTypes, has_elements, name_of, value_type_of
 from pytikv.model.queries.language.formulas import Formula, check_subjects, refuse_method, subjects_of
 from pytikv.model.queries.language.query import Query
 from pytikv.model.records.sql_expressions import sql_advice
@@ -93,8 +93,8 @@ def _checked(types: FieldTypes[Any], name: str, given: object) -> Aggregate:
         given = dataclasses.replace(given, of=types.column(given.of))
     check_subjects(types.records, subjects_of(given.of), "a value from")
     field = field_of(given)
-    if field is not None and isinstance(given, (Sum, Avg)):
-        kind = types.of(field)
+    if isinstance(given.of, Column) and isinstance(given, (Sum, Avg)):
+        kind = value_type_of(given.of) if field is None else types.of(field)
         if not kind.may_be(*SUMMABLE):
             raise kind.subject.error(f"contains {names_of(kind.classes or ())}, but {given!r} needs numbers")
     if field is not None and isinstance(given, (Min, Max)):
