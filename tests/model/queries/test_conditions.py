@@ -54,6 +54,9 @@ c, types = things.c, things.queries.types
         (c.any.between(1, 2.5), [1, 2], [0, 3, ["a"]]),
         (c.items.contains_range(1, 2.5), [[1], [0, 2]], [[], [0, 2.5], ["a"], [None], None]),
         (c.items.contains_range(1, Decimal("NaN")), [], [[1]]),
+        (c.any.contains_range(1, 3), [[0, 2]], [[], [3], ["a"], None]),
+        (c.any["a"].contains_range(1, None), [{"a": [0, 2]}], [{"a": [0]}, {}, None]),
+        (c.any["a"].contains_prefix("b"), [{"a": ["a", "bc"]}], [{"a": ["ab", 1]}, {}, None]),
         (c.tags.contains_range(None, "b"), [["a", "c"]], [["b"], [None]]),
         (c.tags.contains_prefix("a"), [["b", "ab"]], [["ba"], [None], [], None]),
     ],
@@ -73,6 +76,7 @@ def test_a_value_that_cannot_be_judged_is_named():
         (c.any < NOON, NOON.replace(tzinfo=datetime.UTC), "give both a time zone, or neither"),
         (c.any > {"a": 1}, {}, "has the value {}, not comparable with {'a': 1}"),
         (c.any.contains("a"), 5, "has the value 5, which cannot contain 'a'"),
+        (c.any.contains_prefix("a"), "ba", "has the value 'ba', which has no elements"),
         (c.tags.contains("a"), 5, "has the value 5, which has no elements"),
     ]:
         with pytest.raises(RowError, match=re.escape(text)):

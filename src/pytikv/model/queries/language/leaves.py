@@ -328,7 +328,7 @@ class HasElement(Leaf):
     def accepts(self, value: object) -> bool:
         if value is None:
             return False
-        if not isinstance(value, Iterable):
+        if not isinstance(value, Iterable) or isinstance(value, (str, bytes)):
             raise self.subject.error(f"has the value {shown(value)}, which has no elements")
         return any(self.inner.matches({self.subject.field: element}.__getitem__) for element in value)
 
