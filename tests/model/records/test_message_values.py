@@ -109,6 +109,29 @@ def test_a_copied_time_keeps_its_nanoseconds(db):
     assert table.get(db, 1) == Row(id=1, count=1, at=FINE, seen=FINE, visits=[FINE, DAY], part={"at": FINE})
 
 
+def test_times_within_messages_are_compared_to_the_microsecond(db):
+    Trip = message(
+        "int64 id = 1; Leg first = 2; Leg last = 3; repeated Leg legs = 4; map<string, Leg> named = 5",
+        Leg="repeated google.protobuf.Timestamp stops = 1; map<string, google.protobuf.Duration> waits = 2",
+    )
+    trips = Table("trip", Trip, key="id")
+
+    def trip(nanos):
+        leg = {"stops": [{"seconds": 5, "nanos": nanos}], "waits": {"a": {"nanos": -nanos}}}
+        return Trip(id=1, first=leg, legs=[leg], named={"a": leg})
+
+    stored = trip(1001)
+    stored.last.CopyFrom(trip(1002).first)
+    trips.put(db, stored)
+    assert trips.select(trips.c.first == trips.c.last).allow_scan().count(db) == 1
+    for nanos, expected in [(1000, [stored]), (1999, [stored]), (2000, [])]:
+        leg = trip(nanos).first
+        t = trips.c
+        for condition in (t.first == leg, t.legs == [leg], t.legs.contains(leg), t.named == {"a": leg}):
+            assert trips.select(condition).allow_scan().all(db) == expected, condition
+        assert leg == trip(nanos).first
+
+
 def test_times_are_compared_to_the_microsecond(db):
     table.put(db, Row(id=1, at=FINE))
     time = DAY.replace(microsecond=123_456)

@@ -82,6 +82,10 @@ class Library:
         """Return a value in the class of its hint, such as the datetime that a `Timestamp` holds."""
         return value
 
+    def compared(self, value: Any) -> Any:
+        """Return a value as conditions compare it: like `plain`, and with the times within it in microseconds."""
+        return value
+
     def plain_class(self, cls: Any) -> type | None:
         """Return the class into which `plain` converts the instances of `cls`, or None if it leaves them."""
         return None

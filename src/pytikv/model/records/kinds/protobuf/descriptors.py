@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from typing import Any, Final
 
 PACKAGE: Final = "google.protobuf."
@@ -33,6 +34,17 @@ def bare_json_fields(cls: Any) -> frozenset[str]:
     names = {field.name: type_name(field) for field in cls.DESCRIPTOR.fields}
     bare = ("Value", "FieldMask")
     return frozenset(name for name, one in names.items() if one.startswith(PACKAGE) and one.endswith(bare))
+
+
+@functools.lru_cache(1024)
+def may_hold_times(described: Any) -> bool:
+    """Return True if a type of message is a `Timestamp` or a `Duration`, or has a field of one at any depth."""
+    seen, pending = {described}, [described]
+    while pending:
+        nested = {field.message_type for field in pending.pop().fields} - seen - {None}
+        seen |= nested
+        pending += nested
+    return any(one.full_name in TIMES for one in seen)
 
 
 def type_name(field: Any) -> str:

@@ -10,7 +10,7 @@ from pytikv.model.records.hints import per_class
 from pytikv.model.records.kinds.protobuf.descriptors import has_own_json, is_message
 from pytikv.model.records.kinds.protobuf.dicts import message_values
 from pytikv.model.records.kinds.protobuf.hints import message_hints
-from pytikv.model.records.kinds.protobuf.values import plain
+from pytikv.model.records.kinds.protobuf.values import compared, plain
 from pytikv.model.records.kinds.views import Annotations
 from pytikv.model.records.libraries import Library
 
@@ -22,6 +22,9 @@ class _Containers(Annotations):
 
     def plain(self, value: Any) -> Any:
         return plain(value)
+
+    def compared(self, value: Any) -> Any:
+        return compared(value)
 
 
 class _Messages(_Containers):

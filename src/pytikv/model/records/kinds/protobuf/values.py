@@ -10,7 +10,7 @@ import math
 import numbers
 import re
 import struct
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv._support.dates import datetime
@@ -27,6 +27,7 @@ from pytikv.model.records.kinds.protobuf.descriptors import (
     entry_of,
     is_message,
     is_repeated,
+    may_hold_times,
     protobuf_class,
     type_name,
 )
@@ -71,6 +72,33 @@ def plain(value: Any) -> Any:
             span = datetime.timedelta(0, value.seconds, int(value.nanos / 1000))
             return _EPOCH + span if name == TIMESTAMP else span
     return value.value if value.DESCRIPTOR.file.name == WRAPPERS else value
+
+
+def compared(value: Any) -> Any:
+    """Like `plain`, but the times within a message have whole microseconds too. `value` itself is not changed."""
+    if not hasattr(type(value), "MergeFrom"):
+        return value
+    if not is_message(type(value)):
+        return converted_items(compared, value)
+    if (held := plain(value)) is not value or not may_hold_times(value.DESCRIPTOR):
+        return held
+    copy = type(value)()
+    copy.CopyFrom(value)
+    for time in _times_in(copy):
+        time.nanos = int(time.nanos / 1000) * 1000
+    return copy
+
+
+def _times_in(message: Any) -> Iterator[Any]:
+    """Yield each `Timestamp` and `Duration` that is set in `message`, at any depth."""
+    if message.DESCRIPTOR.full_name in TIMES:
+        yield message
+    for field, held in message.ListFields():
+        if field.message_type is None or not may_hold_times(field.message_type):
+            continue
+        items = held.values() if entry_of(field) else held
+        for nested in items if is_repeated(field) else [held]:
+            yield from _times_in(nested)
 
 
 def operand(value: Any) -> Any:
