@@ -271,6 +271,24 @@ class Door:
     levels: tuple[Level, ...] = ()
 
 
+@pytest.mark.parametrize("size", [1, 2, 5])
+def test_an_empty_key_comes_first_among_the_ties_of_a_descending_order(db: Any, size: int) -> None:
+    @dataclass
+    class Tag:
+        name: str
+        is_used: bool
+
+    tags = Table("tag", Tag, key="name", keys="text", index=["is_used"])
+    expected = tags.put_many(db, [Tag("", True), Tag("a", True), Tag("b", True), Tag("c", False)])
+    query = tags.select().order_by(Desc("is_used"))
+    assert query.all(db) == expected
+    found, cursor = query.limit(size).page(db)
+    while cursor is not None:
+        rows, cursor = query.limit(size).page(db, cursor)
+        found += rows
+    assert found == expected
+
+
 def test_a_range_of_elements_uses_the_index_only_if_they_sort_like_their_texts(db: Any) -> None:
     unique = [Index(field, each=field) for field in ("names", "codes", "levels")]
     doors = Table("door", Door, key="id", keys="text", unique=unique)

@@ -98,6 +98,10 @@ class KeyEncoding:
         except (InvalidArgument, IndexError) as error:
             raise self._records.error(f"has an unreadable key in {path_name(index)}: {shown(key)}") from error
 
+    def lacks_terminator(self, index: IndexSchema | None, count: int) -> bool:
+        """Return True if nothing ends the first `count` parts of a key, so that a longer key has other values."""
+        return False
+
     def between(self, index: IndexSchema | None, before: Sequence[Any], low: Any, high: Any) -> Range:
         """Return the range of keys whose first parts equal `before`, and whose next part is in [`low`, `high`).
 

@@ -203,9 +203,13 @@ class TextEncoding(KeyEncoding):
 
     def leading_size(self, index: IndexSchema | None, key: bytes, count: int) -> int:
         """Implements `KeyEncoding.leading_size`."""
-        if count and self._is_last(index, self.parts_of(index)[count - 1]):
+        if self.lacks_terminator(index, count):
             return len(key)
         return len(key) - len(key.split(b"_", count)[-1])
+
+    def lacks_terminator(self, index: IndexSchema | None, count: int) -> bool:
+        """Implements `KeyEncoding.lacks_terminator`."""
+        return count > 0 and self._is_last(index, self.parts_of(index)[count - 1])
 
     def between(self, index: IndexSchema | None, before: Sequence[Any], low: Any, high: Any) -> Range:
         """Implements `KeyEncoding.between`. Raises RowError for a bound that is an int."""

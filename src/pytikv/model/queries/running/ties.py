@@ -126,7 +126,7 @@ def _split(plan: QueryPlan, ties: Ties, position: bytes) -> tuple[Range, bytes]:
     size = plan.layout.encoding.leading_size(plan.index, position, ties.parts)
     shared, rest = position[plan.ignored_at(position) : size], position[size:]
     # The last part of a text key has no terminator, so its extensions are other values.
-    end = shared + (_END if rest else b"\0")
+    end = shared + (b"\0" if plan.layout.encoding.lacks_terminator(plan.index, ties.parts) else _END)
     if ties.skipped:
         rest = position[plan.layout.encoding.leading_size(plan.index, position, ties.parts + ties.skipped) :]
     return (shared, end), position if plan.index is None else rest
