@@ -212,7 +212,7 @@ def fill(target: Any, value: Any, is_json: bool) -> None:
     described = target.DESCRIPTOR
     name = described.full_name
     target.SetInParent()
-    if isinstance(value, str) and name in TIMES and is_json:
+    if issubclass(type(value), str) and name in TIMES and is_json:
         value = _time_of_text(type(target), value)
     if type(value) is type(target):
         target.CopyFrom(value)
