@@ -46,7 +46,8 @@ class Path:
             value = self.read(row)
             return None if value is None else step(value)
 
-        return Path(self.source + suffix, self.field, type_.optional(), read, is_in_wrapper=self.type.is_wrapped)
+        is_in_wrapper = self.is_in_wrapper or self.type.is_wrapped
+        return Path(self.source + suffix, self.field, type_.optional(), read, is_in_wrapper=is_in_wrapper)
 
 
 def field_path(draw: Draw, name: str) -> Path:
