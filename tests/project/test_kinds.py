@@ -26,6 +26,21 @@ ASKS = re.compile(
     re.VERBOSE,
 )
 TESTS_A_CLASS = re.compile(r"\bis_(?:model|message|pydantic_dataclass)[(,]")
+READS_A_LIBRARY = re.compile(r"is_root_model|__struct_\w*|DESCRIPTOR|\._?model is|records\.model\b")
+TRANSLATORS = {
+    "model/binding/automatic/legacy_messages.py",
+    "model/binding/messages.py",
+    "model/schema/definition/message_types.py",
+    "model/schema/definition/messages.py",
+}
+"""They translate between protobuf descriptors and stored schemas."""
+KNOWN_READS = {
+    # The body of a map has separate paths for a class with a `RecordForm`.
+    "model/records/bodies.py": ["records.model", "._model is", "._model is"],
+    # These recognize a class with fields, as msgspec does. Asking the library would add calls for each row.
+    "model/records/decoders.py": ["__struct_fields__"],
+    "model/records/hints.py": ["__struct_fields__", "__struct_fields__"],
+}
 
 
 @pytest.fixture(scope="module")
@@ -41,6 +56,13 @@ def test_no_other_code_asks_for_the_kind(sources):
 
 def test_no_other_code_tests_for_the_library_of_a_class(sources):
     assert {name for name, text in sources.items() if TESTS_A_CLASS.search(text)} == set()
+
+
+def test_no_other_code_reads_the_attributes_of_a_library(sources):
+    found = {name: READS_A_LIBRARY.findall(text) for name, text in sources.items()}
+    for name in TRANSLATORS:
+        found[name] = [read for read in found[name] if read != "DESCRIPTOR"]
+    assert {name: reads for name, reads in found.items() if reads} == KNOWN_READS
 
 
 @pytest.mark.parametrize(

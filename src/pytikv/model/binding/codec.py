@@ -28,7 +28,7 @@ from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.fields import Field as ClassField
 from pytikv.model.records.fields import view_of
-from pytikv.model.records.hints import class_of, reachable
+from pytikv.model.records.hints import class_of, reachable, tag_of
 from pytikv.model.records.kinds.pydantic.dropped_keys import may_have_extras
 from pytikv.model.records.kinds.pydantic.schemas import settings_of
 from pytikv.model.records.libraries import library_of
@@ -36,7 +36,6 @@ from pytikv.model.records.renames import resolved
 from pytikv.model.schema.definition.field_types import LIMITS
 from pytikv.model.schema.definition.fields import Field
 from pytikv.model.schema.definition.fit import FieldFit, Fit, RecordFit
-from pytikv.model.schema.definition.hints import tag_of
 from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.schema.definition.subtypes import includes
 from pytikv.model.schema.definition.types import ANY, arms_within, kind_of
@@ -358,8 +357,7 @@ def translates_writes(records: Records[Any], fits: Sequence[RecordFit]) -> bool:
 
 def _adds_members(records: Records[Any], fits: Sequence[RecordFit]) -> bool:
     """Return True if a new row must store members that the class does not encode: fills, or omitted defaults."""
-    configs = [getattr(class_of(arm), "__struct_config__", None) for arm in reachable(records.cls)]
-    omits_defaults = any(config is not None and config.omit_defaults for config in configs)
+    omits_defaults = any(library_of(cls).omits_defaults(cls) for cls in map(class_of, reachable(records.cls)))
     return any(omits_defaults or any(one.fill for one in record.omitted) for record in records_within(fits))
 
 
@@ -422,7 +420,7 @@ def _is_proven(records: Records[Any], field: FieldFit) -> bool:
         if not includes(stored.type, own.type) or (own.may_be_absent and stored.is_required):
             return False
         # A dataclass or a struct may have annotations that only pydantic enforces.
-        if records.model is None and any(LIMITS in arm for arm in arms_within(stored.type)):
+        if not records.enforces_limits and any(LIMITS in arm for arm in arms_within(stored.type)):
             return False
     return True
 

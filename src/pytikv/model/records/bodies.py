@@ -10,7 +10,6 @@ from typing import Any, Final, cast
 
 from google.protobuf.message import DecodeError, EncodeError, Message
 
-from pytikv.introspection.libraries import is_root_model
 from pytikv.model.errors import SchemaError, explained
 from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import Field
@@ -170,7 +169,7 @@ class _MapBody[R](Body[R]):
             found = form.revived(decode(body), is_json) if is_misread else decode(body)
             return form.validate(found, strict=False, by_name=True, by_alias=False)
 
-        if not form.may_reshape and not is_root_model(cls):
+        if not form.may_reshape and not library_of(cls).is_root:
             self.encode_whole = lambda record: self._encode(form.dump(record))
         return whole, {name: functools.partial(field, name) for name in self._records.fields}
 

@@ -25,7 +25,6 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 from pytikv._support.interrupts import pass_interrupt
-from pytikv.introspection.libraries import pydantic_decorators
 from pytikv.model.errors import RowError, SchemaError, explained, shown
 from pytikv.model.records.bodies import REFUSALS, Body, body_of
 from pytikv.model.records.classes import Records
@@ -170,21 +169,9 @@ class RowCodec[R](Framing[R]):
                 raise self._changed(Change(name, value, None)) from error
             held = f": {shown(value)}" if name else ""
             text = f"does not match the declared type{held} ({explained(error)})"
-            if self._may_reject_stored_form(name, value):
+            if self._records.may_reject_stored_form(name, value):
                 text += ". A validator must also accept the stored form of a value, such as a date in ISO 8601"
             raise self._records.error(text + self._records.validation_advice(), name) from error
-
-    def _may_reject_stored_form(self, name: str, value: object) -> bool:
-        """Return True if a validator may have failed because it got the encoded form of `value`, not the object.
-
-        An empty `name` stands for the validators of the whole model.
-        """
-        if self._records.model is None or not self._records.runs_code:
-            return False
-        if name:
-            return type(value) not in (str, int, float, bool, type(None))
-        model: Any = self._records.cls
-        return any(one.info.mode != "after" for one in pydantic_decorators(model).model_validators.values())
 
     def _loses_nan(self, value: Any) -> bool:
         """Return True if a value contains NaN or an infinite number, and the codec would write null for it."""

@@ -16,6 +16,7 @@ from typing import Any, Final
 import msgspec
 
 from pytikv.model.records.hints import aliased, dataclass_fields, member_hints, per_class, resolved_hints
+from pytikv.model.records.libraries import library_of
 
 _SCALARS: Final = frozenset((str, int, float, bool, bytes, type(None)))
 _MARKS_OF_FIELDS: Final = (
@@ -83,11 +84,11 @@ def _classes_in(hint: Any) -> Iterator[type]:
 
 def _names_of(cls: Any) -> list[str]:
     """Return the exact string objects that msgspec compares keys with. The UTF-8 cache belongs to each object."""
-    if hasattr(cls, "__struct_fields__"):
-        return [*cls.__struct_encode_fields__, cls.__struct_config__.tag_field or ""]
     if hasattr(cls, "__required_keys__"):
         return list(cls.__annotations__)
-    return [field.name for field in dataclass_fields(cls) or getattr(cls, "__attrs_attrs__", ())]
+    names = [field.name for field in dataclass_fields(cls) or getattr(cls, "__attrs_attrs__", ())]
+    library = library_of(cls)
+    return [*library.stored_names(cls, names), *library.tag(cls)]
 
 
 def _hints_of(cls: type) -> list[Any]:

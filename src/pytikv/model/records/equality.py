@@ -24,11 +24,7 @@ from collections.abc import Callable, Iterable, Mapping, Set
 from typing import Any, Final, NamedTuple
 
 from pytikv._support.dates import datetime
-from pytikv.introspection.libraries import (
-    is_root_model,
-    pydantic_extras,
-    pydantic_private,
-)
+from pytikv.introspection.libraries import pydantic_extras, pydantic_private
 from pytikv.model.records.hints import (
     arms,
     class_of,
@@ -37,6 +33,7 @@ from pytikv.model.records.hints import (
     member_hints,
     per_class,
     reachable,
+    stored_hints,
     stored_value,
     unstored_fields,
 )
@@ -70,6 +67,8 @@ class Comparer:
         self._recomputed = {one.name for one in fields if not one.compare and hasattr(cls, "__post_init__")}
         for name in unstored:
             del self.hints[name]
+        self.by_stored_name = dict(zip(library.stored_names(cls, ()), self.hints, strict=False))
+        """The fields by their stored names. Empty if the class cannot rename fields."""
         self._nested = {name: hint for name, hint in self.hints.items() if _eq_may_ignore_parts(hint)}
         simple = [name for name in self.hints if name not in self._nested]
         self._simple = _getter(simple)
@@ -247,9 +246,8 @@ def _converted(given: Any, back: Any, hint: Any) -> bool:
         return _converted_to_record(given, back)
     if _has_fields(given) and isinstance(back, Mapping):
         # A struct may leave out its defaults, so only the members that were written count.
-        fields = _field_values(given)
-        stored = getattr(given, "__struct_encode_fields__", fields)
-        given = {name: value for name, value in zip(stored, fields.values(), strict=True) if name in back}
+        members = {stored: getattr(given, name) for stored, name in _stored_fields(type(given))}
+        given = {name: value for name, value in members.items() if name in back}
         back = {name: back[name] for name in given}
     for kinds in (_SEQUENCES, Mapping):
         if isinstance(given, kinds) and isinstance(back, kinds):
@@ -269,15 +267,21 @@ def _converted_to_record(given: Any, back: Any) -> bool:
     if not isinstance(given, Mapping):
         # A validator has made the record of another form, such as a text.
         return True
-    hints = comparer_of(type(back)).hints
-    names = dict(zip(getattr(back, "__struct_encode_fields__", ()), hints, strict=False))
+    comparer = comparer_of(type(back))
+    hints, names = comparer.hints, comparer.by_stored_name
     named = ((str(names.get(name, name)), value) for name, value in given.items())
     return all(is_kept(value, getattr(back, name, _MISSING), hints.get(name, Any)) for name, value in named)
 
 
 def _has_fields(value: Any) -> bool:
     """Return True if a value is a record that is stored by its fields, unlike a root model."""
-    return is_record(type(value)) and not is_root_model(type(value))
+    return is_record(type(value)) and not library_of(type(value)).is_root
+
+
+@per_class
+def _stored_fields(cls: type) -> list[tuple[str, str]]:
+    """Return the stored name and the name of each field."""
+    return list(zip(stored_hints(cls), member_hints(cls), strict=True))
 
 
 def _field_values(record: Any) -> dict[str, Any]:
@@ -286,7 +290,7 @@ def _field_values(record: Any) -> dict[str, Any]:
 
 def _unwrapped(value: Any) -> Any:
     """Return the value that a root model or a secret holds, or the string of a path."""
-    if is_root_model(type(value)):
+    if library_of(type(value)).is_root:
         value = value.root
     if hasattr(value, "get_secret_value"):
         return value.get_secret_value()

@@ -41,6 +41,8 @@ class Library:
     """Whether the fields of a class come from `member_hints`, and not from its annotations."""
     has_form = False
     """Whether the library stores and validates its records itself, through `form`."""
+    is_root = False
+    """Whether a record is stored as the value of its only field, `root`."""
     hidden_members: tuple[str, ...] = ()
     """The attributes in which an instance keeps values that are no fields."""
     equals_builtins = True
@@ -57,6 +59,26 @@ class Library:
     def aliases(self, cls: Any) -> dict[str, str]:
         """Map the other names of fields to their names. Requires `lists_fields`."""
         raise NotImplementedError
+
+    def stored_names(self, cls: Any, names: Iterable[str]) -> Iterable[str]:
+        """Return the stored name of each field of a class, in order, or `names` if the class cannot rename fields."""
+        return names
+
+    def wire_names(self, cls: Any) -> dict[str, str]:
+        """Map the fields that are stored under another name to that name."""
+        return {}
+
+    def tag(self, cls: Any) -> dict[str, Any]:
+        """Return the member that a class adds to its stored values to identify itself. Empty if there is none."""
+        return {}
+
+    def omits_defaults(self, cls: Any) -> bool:
+        """Return True if a class is configured to leave fields that have their default out of its stored map."""
+        return False
+
+    def is_unset(self, record: Any, name: str) -> bool:
+        """Return True if the field `name` is not set, although reading it returns a value."""
+        return False
 
     def form(self, cls: Any, is_nested: bool, to_plain: Convert) -> RecordForm:
         """Return the cached converter of a class. Requires `has_form`."""
@@ -106,7 +128,7 @@ class Library:
         return None
 
     def fixed_fields(self, cls: Any, to_plain: Convert) -> Mapping[str, Any] | None:
-        """Return the constraints that the hints of fields lack, or None if a record may store other members."""
+        """Return the constraints that the hints of fields lack, or None if the stored form may not be a map of them."""
         return {}
 
     def picker(self, names: Collection[str]) -> Callable[[Any], Iterable[Any]]:

@@ -22,7 +22,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from pytikv.model.records.fields import has_records, is_flat
-from pytikv.model.records.hints import class_of, is_a, reachable, stored_hints
+from pytikv.model.records.hints import class_of, is_a, reachable, stored_hints, tag_of
 
 Members = dict[Any, msgspec.Raw]
 """The undecoded members of a map."""
@@ -242,7 +242,4 @@ def _names_and_tags(arm: Any) -> tuple[list[str], dict[str, Any]]:
         for name, hint in hints.items()
         if typing.get_origin(hint) is typing.Literal and len(typing.get_args(hint)) == 1
     }
-    config = getattr(class_of(arm), "__struct_config__", None)
-    if config is not None and config.tag is not None:
-        tags[config.tag_field] = config.tag
-    return list(hints), tags
+    return list(hints), tags | tag_of(class_of(arm))

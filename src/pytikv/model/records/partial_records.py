@@ -13,6 +13,7 @@ from typing import Any
 
 from pytikv.model.records.fields import ClassView, view_of
 from pytikv.model.records.hints import arms, class_of, is_record
+from pytikv.model.records.libraries import library_of
 
 
 class PartialRecord:
@@ -56,7 +57,7 @@ def convert_partially(stored: Any, hint: Any) -> Any:
 def _record(stored: Mapping[str, Any], hint: Any) -> PartialRecord:
     view = view_of(hint)
     assert view is not None
-    stored_names = getattr(view.cls, "__struct_encode_fields__", [field.name for field in view.fields])
+    stored_names = library_of(view.cls).stored_names(view.cls, [field.name for field in view.fields])
     fields = {}
     for field, name in zip(view.fields, stored_names, strict=True):
         if name in stored:

@@ -25,7 +25,6 @@ from typing import Any, Final
 import msgspec
 
 from pytikv._support.dates import datetime, unfrozen
-from pytikv.introspection.libraries import is_root_model
 from pytikv.model.records.decoders import convert, new_decoder
 from pytikv.model.records.hints import arms, class_of, is_a, is_record, member_hints, per_class, reachable, stored_hints
 from pytikv.model.records.libraries import Convert, RecordForm, library_of
@@ -310,7 +309,7 @@ class _Sorter:
 def _stored_arms(hint: Any) -> list[Any]:
     """Return the alternatives of a type, and those of its root models, which are stored as their values."""
     found = arms(hint)
-    roots = [member_hints(arm)["root"] for arm in found if is_root_model(arm)]
+    roots = [member_hints(arm)["root"] for arm in found if library_of(arm).is_root]
     return found + [arm for root in roots for arm in arms(root)]
 
 

@@ -24,10 +24,9 @@ from pytikv.model.formats.arrow.shapes import INSTANT, scalar_shape, stored_choi
 from pytikv.model.formats.conversion.typed_cells import allows_none
 from pytikv.model.records.classes import Records
 from pytikv.model.records.framing import CODECS
-from pytikv.model.records.hints import arms_but_none, member_hints, notes_of
+from pytikv.model.records.hints import arms_but_none, member_hints, notes_of, tag_of
 from pytikv.model.records.scalars import SCALARS
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.schema.definition.hints import tag_of
 
 # pyarrow creates these functions when it is imported, so type checkers do not know them.
 pc: Any = _compute
@@ -139,12 +138,10 @@ def _may_refuse(records: Records[Any], is_whole: bool) -> bool:
 
     `is_whole` says that whole records are read, and not only some fields.
     """
-    cls: Any = records.cls
-    if records.model is None:
-        has_tag = bool(tag_of(cls))
-        return is_whole and (has_tag or len(member_hints(cls)) > len(records.fields))
-    # pydantic keeps the constraints of a field in its metadata.
-    return any(info.metadata for info in cls.model_fields.values())
+    if any(map(records.constraints_of, records.fields)):
+        return True
+    has_tag = bool(tag_of(records.cls))
+    return is_whole and (has_tag or len(member_hints(records.cls)) > len(records.fields))
 
 
 def _member(rows: Rows[Any], column: Column) -> _Member | None:

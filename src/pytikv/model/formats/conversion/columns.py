@@ -12,7 +12,6 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import cached_property
 from typing import Any, Final, NamedTuple, Protocol
 
-from pytikv._support.signatures import signature_of
 from pytikv.errors import InvalidArgument
 from pytikv.files.csv_rows import FILE_NULLS, BadRow, Note, ShortRow, is_blank
 from pytikv.model.errors import shown
@@ -309,19 +308,12 @@ class RowReader[R]:
         fields = self._records.fields
         if not all(name in fields and fields[name].is_argument for name in names):
             return None
-        parameters = _positional_parameters(cls)[: len(names)]
+        parameters = self._records.positional_parameters()[: len(names)]
         if set(parameters) != set(names):
             return lambda columns: [cls(**dict(zip(names, row, strict=True))) for row in zip(*columns, strict=True)]
         positions = {name: at for at, name in reversed(list(enumerate(names)))}
         order = [positions[name] for name in parameters]
         return lambda columns: list(map(cls, *[columns[at] for at in order]))
-
-
-def _positional_parameters(cls: Any) -> Sequence[str]:
-    # The signature of a struct evaluates the annotations of all its bases, also those that are no fields.
-    if hasattr(cls, "__struct_fields__"):
-        return tuple(cls.__match_args__)
-    return [name for name, one in signature_of(cls).parameters.items() if one.kind is one.POSITIONAL_OR_KEYWORD]
 
 
 def read_chunks(chunks: Chunks, reader: RowReader[Any]) -> Iterator[Numbered | BadRow]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import copy
 import typing
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
 from pytikv.model.records.kinds.rebuilt import ReconstructedRecords
@@ -14,6 +14,10 @@ class StructRecords[R](ReconstructedRecords[R]):
     """Records that are instances of a msgspec struct."""
 
     has_typed_decoder = True
+
+    def positional_parameters(self) -> Sequence[str]:
+        # The signature of a struct evaluates the annotations of all its bases, also those that are no fields.
+        return tuple(typing.cast("Any", self.cls).__match_args__)
 
     def with_field(self, record: R, name: str, value: object) -> R:
         import msgspec

@@ -10,7 +10,7 @@ from __future__ import annotations
 import dataclasses
 import functools
 import typing
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from pytikv.introspection.libraries import (
@@ -23,7 +23,7 @@ from pytikv.introspection.libraries import (
 from pytikv.model.records.fields import CONSTANT_FACTORIES, ClassView, Field, Form, classes_of
 from pytikv.model.records.hints import is_typed_dict, member_hints, unstored_fields
 from pytikv.model.records.kinds.protobuf.descriptors import is_message
-from pytikv.model.records.libraries import Library
+from pytikv.model.records.libraries import Convert, Library
 
 
 def kind_of(cls: Any) -> str | None:
@@ -46,7 +46,7 @@ def kind_of(cls: Any) -> str | None:
 
 
 class Annotations(Library):
-    """The classes that declare their fields with annotations."""
+    """The classes that declare their fields with annotations. Subclasses inherit the answers for structs."""
 
     def view(self, hint: Any) -> ClassView | None:
         cls: Any = typing.get_origin(hint) or hint
@@ -59,6 +59,23 @@ class Annotations(Library):
 
         fields = {name: Field(name, one, classes_of(one)) for name, one in member_hints(hint).items()}
         return ClassView(cls, tuple(_with_defaults(kind, cls, fields)), _form_of(kind, cls))
+
+    def stored_names(self, cls: Any, names: Iterable[str]) -> Iterable[str]:
+        return getattr(cls, "__struct_encode_fields__", names)
+
+    def wire_names(self, cls: Any) -> dict[str, str]:
+        pairs = zip(getattr(cls, "__struct_fields__", ()), getattr(cls, "__struct_encode_fields__", ()), strict=True)
+        return {name: stored for name, stored in pairs if name != stored}
+
+    def tag(self, cls: Any) -> dict[str, Any]:
+        config = getattr(cls, "__struct_config__", None)
+        return {} if config is None or config.tag is None else {config.tag_field: config.tag}
+
+    def omits_defaults(self, cls: Any) -> bool:
+        return hasattr(cls, "__struct_config__") and bool(cls.__struct_config__.omit_defaults)
+
+    def fixed_fields(self, cls: Any, to_plain: Convert) -> Mapping[str, Any] | None:
+        return None if hasattr(cls, "__struct_config__") and cls.__struct_config__.array_like else {}
 
 
 def _form_of(kind: str, cls: Any) -> Form:

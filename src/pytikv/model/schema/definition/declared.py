@@ -8,11 +8,13 @@ from typing import Any
 
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.classes import Records
+from pytikv.model.records.hints import tag_of
+from pytikv.model.records.libraries import library_of
 from pytikv.model.schema.definition import rules
 from pytikv.model.schema.definition.field_types import NULL
 from pytikv.model.schema.definition.fields import Field, by_name
-from pytikv.model.schema.definition.hints import fields_of, tag_of, with_implied_missing
-from pytikv.model.schema.definition.messages import message_fields
+from pytikv.model.schema.definition.hints import fields_of, with_implied_missing
+from pytikv.model.schema.definition.messages import class_fields
 from pytikv.model.schema.definition.schema import Reference, StoredSchema
 from pytikv.model.schema.definition.types import arms_of, union
 from pytikv.model.schema.definition.wire_types import PROTOBUF
@@ -32,8 +34,8 @@ def declared_schema(table: DeclaredTable, records: Records[Any], options: Mappin
     """
     for reason in _refusals(table, records, options):
         raise SchemaError(f"table {table.name!r} cannot have migrations, because {reason}")
-    codec = options["codec"] or records.default_codec
-    fields, has_extras = _schema_fields(records, codec)
+    cls, codec = records.cls, options["codec"] or records.default_codec
+    fields, has_extras = class_fields(cls) if codec == PROTOBUF else (fields_of(records.view), records.has_extras)
     return StoredSchema(
         name=table.name,
         prefix=table.prefix,
@@ -43,9 +45,9 @@ def declared_schema(table: DeclaredTable, records: Records[Any], options: Mappin
         codec=codec,
         compress=bool(options["compress"]),
         version=options.get("version", 0),
-        tag=tag_of(records.cls),
+        tag=tag_of(cls),
         has_extras=has_extras,
-        fields=by_name(_field(field, table, options, records.cls) for field in fields.values()),
+        fields=by_name(_field(field, table, options, cls) for field in fields.values()),
         indexes=dict(table.indexes),
         checks=dict(table.checks),
         refs=tuple(sorted(_reference(names, ref, table) for names, ref in options["refs"].items())),
@@ -54,14 +56,6 @@ def declared_schema(table: DeclaredTable, records: Records[Any], options: Mappin
         expires=table.expires,
         ids=options["ids"] and options["ids"].blocks.name,
     )
-
-
-def _schema_fields(records: Records[Any], codec: str) -> tuple[Mapping[str, Field], bool]:
-    """Return the stored fields of a class, and whether its rows may have further fields."""
-    if codec != PROTOBUF:
-        return fields_of(records.view), records.has_extras
-    cls: Any = records.cls
-    return message_fields(cls.DESCRIPTOR), bool(cls.DESCRIPTOR.extension_ranges)
 
 
 def schema_of_fields(table: DeclaredTable, records: Records[Any], options: Mapping[str, Any]) -> StoredSchema | None:
@@ -80,8 +74,7 @@ def inexpressible(table: DeclaredTable, records: Records[Any], options: Mapping[
 def _refusals(table: DeclaredTable, records: Records[Any], options: Mapping[str, Any]) -> Iterator[str]:
     if options["upgrade"]:
         yield "it has upgrade functions: remove upgrade=. If rows still need them, pass them to CreateTable(upgrade=)"
-    serialized = frozenset() if records.model is None else records.model.encoded
-    for field in sorted(serialized & _fields_of_rules(table)):
+    for field in sorted(records.encoded_fields & _fields_of_rules(table)):
         yield (
             f"its key, an index or a check reads {field!r}, whose stored form only a serializer knows: give that "
             "serializer when_used='json', or store a plain copy in another field. If pytikv 0.6 has written the table, "
@@ -113,7 +106,7 @@ def _field(field: Field, table: DeclaredTable, options: Mapping[str, Any], cls: 
     if options["ids"] and field.name == table.key_fields[-1]:
         # None only asks for an id, and is never stored.
         field = dataclasses.replace(field, type=union(arm for arm in arms_of(field.type) if arm != NULL))
-    elif hasattr(cls, "__struct_config__") and cls.__struct_config__.omit_defaults:
+    elif library_of(cls).omits_defaults(cls):
         # The struct leaves a default out of its values, even in a field of the key.
         return field
     return with_implied_missing(dataclasses.replace(field, missing=()))

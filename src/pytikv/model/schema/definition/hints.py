@@ -22,7 +22,7 @@ from pytikv.introspection.libraries import is_read_only, pydantic_fields
 from pytikv.model.errors import SchemaError
 from pytikv.model.records import fields as classes
 from pytikv.model.records.fields import view_of
-from pytikv.model.records.hints import aliased, arms, class_of, is_typed_dict, stored_value, wire_names_of
+from pytikv.model.records.hints import aliased, arms, class_of, is_typed_dict, stored_value, tag_of, wire_names_of
 from pytikv.model.records.kinds.views import is_optional_key
 from pytikv.model.records.plain import record_form
 from pytikv.model.records.scalars import scalar_of
@@ -71,14 +71,6 @@ def type_of(hint: Any) -> Type:
 def fields_of(view: classes.ClassView) -> dict[str, Field]:
     """Return the schema fields of a table's class, with constant defaults as their stored defaults."""
     return by_name(_Translator().fields(view, ()))
-
-
-def tag_of(cls: type) -> dict[str, Any]:
-    """Return the member that a tagged struct adds to its stored values. Empty for other classes."""
-    config = getattr(cls, "__struct_config__", None)
-    if config is None or config.tag is None:
-        return {}
-    return {config.tag_field: config.tag}
 
 
 def with_implied_missing(field: Field) -> Field:

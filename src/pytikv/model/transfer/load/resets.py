@@ -17,7 +17,6 @@ import json
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence, Set
 from typing import Any
 
-from pytikv.introspection.libraries import is_root_model
 from pytikv.model.formats.conversion.columns import EXTRAS
 from pytikv.model.formats.conversion.field_mapping import FieldMapping, other_names
 from pytikv.model.records.classes import Records
@@ -29,6 +28,7 @@ from pytikv.model.records.hints import (
 )
 from pytikv.model.records.kinds import records_of
 from pytikv.model.records.kinds.pydantic.schemas import code_gets_record
+from pytikv.model.records.libraries import library_of
 
 _Settle = Callable[[Any], Any]
 """Rebuilds the stored record around a nested value.
@@ -67,7 +67,7 @@ class ResetFinder:
     def _in_value(self, old: Any, new: Any, given: Any, hint: Any, path: str, settle: _Settle) -> Iterator[str]:
         if type(old) is not type(new) or not isinstance(given, (dict, list)) or is_kept(old, new, hint):
             return
-        if is_root_model(new):
+        if library_of(type(new)).is_root:
             given = {"root": given}
         if isinstance(given, list):
             if names := getattr(new, "_fields", ()):

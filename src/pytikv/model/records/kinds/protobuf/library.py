@@ -45,6 +45,9 @@ class _Messages(_Containers):
     def aliases(self, cls: Any) -> dict[str, str]:
         return {one.json_name: one.name for one in cls.DESCRIPTOR.fields if one.json_name not in _hints_of(cls)}
 
+    def is_unset(self, record: Any, name: str) -> bool:
+        return bool(record.DESCRIPTOR.fields_by_name[name].has_presence) and not record.HasField(name)
+
     def plain_class(self, cls: Any) -> type | None:
         found = type(plain(cls()))
         return None if found is cls else found

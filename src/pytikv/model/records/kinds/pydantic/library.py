@@ -87,9 +87,13 @@ class _Models(_Validated):
 
     def fixed_fields(self, cls: Any, to_plain: Convert) -> Mapping[str, Any] | None:
         form = _form(cls, True, to_plain)
-        if is_root_model(cls) or cls.model_config.get("extra") == "allow" or form.encoded or form.may_reshape:
+        if self.is_root or cls.model_config.get("extra") == "allow" or form.encoded or form.may_reshape:
             return None
         return {name: info.metadata for name, info in cls.model_fields.items()}
+
+
+class _RootModels(_Models):
+    is_root = True
 
 
 @per_class
@@ -102,11 +106,12 @@ def _form(cls: Any, is_nested: bool, to_plain: Convert) -> RecordForm:
 _TYPES: Final = _Types()
 _DATACLASSES: Final = _Dataclasses()
 _MODELS: Final = _Models()
+_ROOT_MODELS: Final = _RootModels()
 
 
 def _find(cls: Any) -> Library:
     if is_model(cls):
-        return _MODELS
+        return _ROOT_MODELS if is_root_model(cls) else _MODELS
     return _DATACLASSES if is_pydantic_dataclass(cls) else _TYPES
 
 

@@ -117,6 +117,10 @@ class PydanticDataclassRecords[R](_ValidatedRecords[R], DataclassRecords[R]):
 class ModelRecords[R](_ValidatedRecords[R]):
     """Records that are instances of a pydantic model, which includes those of SQLModel."""
 
+    converts_input = True
+    takes_aliases = True
+    enforces_limits = True
+
     def __init__(self, view: ClassView, table: str, codec: str) -> None:
         from pytikv.model.records.kinds.pydantic.values import cached_form
         from pytikv.model.records.plain import Plain, to_plain
@@ -125,10 +129,14 @@ class ModelRecords[R](_ValidatedRecords[R]):
         cls = self.cls
         self._form = cached_form(cls, False, to_plain)
         self.model = self._form
+        self.encoded_fields = self._form.encoded
+        self.may_reshape = self._form.may_reshape
         self._plain = Plain(codec, cls)
         self._decode = self._plain.stored_decoder(Any, cls)
         self._without_records = {name for name, field in self.fields.items() if not has_records(field.hint)}
-        self.has_extras = typing.cast("Any", cls).model_config.get("extra") == "allow"
+        extra = typing.cast("Any", cls).model_config.get("extra")
+        self.has_extras = extra == "allow"
+        self.takes_unknown = extra != "forbid"
         self._relationships = tuple(getattr(cls, "__sqlmodel_relationships__", ()))
 
     @property
@@ -142,6 +150,16 @@ class ModelRecords[R](_ValidatedRecords[R]):
                 text = "is a Relationship, which is not stored: set the foreign key, and write related rows yourself"
                 warnings.warn(str(self.error(text, name)), stacklevel=1)
         return is_ordinary
+
+    def constraints_of(self, name: str) -> Sequence[Any]:
+        return tuple(typing.cast("Any", self.cls).model_fields[name].metadata)
+
+    def may_reject_stored_form(self, name: str, value: object) -> bool:
+        if not self.runs_code:
+            return False
+        if name:
+            return type(value) not in (str, int, float, bool, type(None))
+        return any(one.info.mode != "after" for one in pydantic_decorators(self.cls).model_validators.values())
 
     def validation_advice(self) -> str:
         if not typing.cast("Any", self.cls).model_config.get("table"):
@@ -167,6 +185,17 @@ class ModelRecords[R](_ValidatedRecords[R]):
         if self._form.revivers(True):
             return lambda line: validate(revived(decode(line), True))
         return lambda line: validate(decode(line))
+
+    def input_names(self) -> dict[str, str]:
+        return input_names(self.cls)
+
+    def json_reviver(self) -> Callable[[Any], Any] | None:
+        if not self._form.revivers(True):
+            return None
+        return lambda values: self._form.revived(values, True)
+
+    def converted_field(self, name: str, value: Any) -> Any:
+        return self._form.read_field(name, value, is_json=True)
 
     def from_members(self, members: Mapping[str, Any], plain: Plain) -> R:
         return self.create(dict(members))
