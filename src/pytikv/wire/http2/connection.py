@@ -36,7 +36,6 @@ from typing import Final
 from pytikv.wire.http2 import frames
 from pytikv.wire.http2.frames import (
     HEADER,
-    U32,
     Bucket,
     ErrorCode,
     Flag,
@@ -432,7 +431,7 @@ class Connection:
             raise ProtocolError(ErrorCode.PROTOCOL_ERROR, "PRIORITY on stream 0")
         if len(payload) != 5:
             raise ProtocolError(ErrorCode.FRAME_SIZE_ERROR, "PRIORITY with a wrong size")
-        _check_dependency(payload, stream_id)
+        frames.check_dependency(payload, stream_id)
         self._take_cheap()
 
     def _on_rst_stream(self, payload: bytes, _flags: int, stream_id: int) -> None:
@@ -684,7 +683,7 @@ class Connection:
         if not stream_id:
             raise ProtocolError(ErrorCode.PROTOCOL_ERROR, "HEADERS on stream 0")
         if flags & (Flag.PADDED | Flag.PRIORITY):
-            payload = _strip(payload, flags, stream_id)
+            payload = frames.header_block(payload, flags, stream_id)
         end_stream = bool(flags & Flag.END_STREAM)
         if flags & Flag.END_HEADERS:
             self._on_block(stream_id, payload, end_stream)
@@ -777,27 +776,3 @@ class Connection:
             return
         self._received_end(stream)
         stream.sink.on_headers(headers, True)
-
-
-def _strip(payload: bytes, flags: int, stream_id: int) -> bytes:
-    """Remove padding and priority from a HEADERS frame."""
-    start, stop = 0, len(payload)
-    if flags & Flag.PADDED:
-        if not payload:
-            raise ProtocolError(ErrorCode.FRAME_SIZE_ERROR, "a padded frame without a length")
-        start = 1
-        stop -= payload[0]
-    if flags & Flag.PRIORITY:
-        if start + 5 > stop:
-            raise ProtocolError(ErrorCode.FRAME_SIZE_ERROR, "a HEADERS frame too short for its priority")
-        _check_dependency(payload[start:], stream_id)
-        start += 5
-    if start > stop:
-        raise ProtocolError(ErrorCode.PROTOCOL_ERROR, "padding longer than its frame")
-    return payload[start:stop]
-
-
-def _check_dependency(payload: bytes, stream_id: int) -> None:
-    """Raise ProtocolError if a PRIORITY field makes the stream depend on itself."""
-    if U32.unpack_from(payload)[0] & 0x7FFFFFFF == stream_id:
-        raise ProtocolError(ErrorCode.PROTOCOL_ERROR, "a stream depends on itself")

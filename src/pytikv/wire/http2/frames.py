@@ -1,4 +1,4 @@
-"""HTTP/2 frames: the constants of RFC 9113 and encoders for the frames that this side sends.
+"""HTTP/2 frames: the constants of RFC 9113, encoders for the frames that this side sends, and checks of payloads.
 
 `connection.Connection` decodes frames in place, without creating an object for each. Lengths are in bytes.
 
@@ -166,6 +166,30 @@ def rst_stream_frame(stream_id: int, code: int) -> bytes:
 def window_update_frame(stream_id: int, increment: int) -> bytes:
     """Encode a WINDOW_UPDATE frame; stream 0 is the connection."""
     return frame(FrameType.WINDOW_UPDATE, 0, stream_id, U32.pack(increment))
+
+
+def header_block(payload: bytes, flags: int, stream_id: int) -> bytes:
+    """Return the payload of a HEADERS frame without its padding and priority."""
+    start, stop = 0, len(payload)
+    if flags & Flag.PADDED:
+        if not payload:
+            raise ProtocolError(ErrorCode.FRAME_SIZE_ERROR, "a padded frame without a length")
+        start = 1
+        stop -= payload[0]
+    if flags & Flag.PRIORITY:
+        if start + 5 > stop:
+            raise ProtocolError(ErrorCode.FRAME_SIZE_ERROR, "a HEADERS frame too short for its priority")
+        check_dependency(payload[start:], stream_id)
+        start += 5
+    if start > stop:
+        raise ProtocolError(ErrorCode.PROTOCOL_ERROR, "padding longer than its frame")
+    return payload[start:stop]
+
+
+def check_dependency(payload: bytes, stream_id: int) -> None:
+    """Raise ProtocolError if a PRIORITY field makes the stream depend on itself."""
+    if U32.unpack_from(payload)[0] & 0x7FFFFFFF == stream_id:
+        raise ProtocolError(ErrorCode.PROTOCOL_ERROR, "a stream depends on itself")
 
 
 # --- limits -----------------------------------------------------------------------------------------------------------
