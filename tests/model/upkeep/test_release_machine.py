@@ -1,7 +1,8 @@
 """Three releases of a table without migrations write, build, drop and sweep in any order, beside a dict of its rows.
 
-The first write decides whether rows expire. Each release has its own fields and indexes, and may omit the expiry. After
-each step every release reads what the dict says, and each index is right or refuses the query.
+The first write decides whether rows expire. Each release has its own fields and indexes, and may omit the expiry. It
+may then write only as a view. After each step every release reads what the dict says, and each index is right or
+refuses the query.
 """
 
 from __future__ import annotations
@@ -101,10 +102,20 @@ class Releases(RuleBasedStateMachine):
             assert self.rows.pop(key)["email"] in emails
 
     @contextlib.contextmanager
-    def writing(self, key, email):
-        emails = self.emails()
+    def unless_contradicting(self, table):
+        """Accept the refusal of a release that lacks the stored expiry."""
         try:
             yield
+        except SchemaError as error:
+            if table.schema.expires == self.expires or "but is declared without it" not in str(error):
+                raise
+
+    @contextlib.contextmanager
+    def writing(self, table, key, email):
+        emails = self.emails()
+        try:
+            with self.unless_contradicting(table):
+                yield
         except SchemaError as error:
             if "build_index(db, 'email')" not in str(error):
                 raise
@@ -144,7 +155,7 @@ class Releases(RuleBasedStateMachine):
         record = table.cls(id=key, **values)
         # A put keeps the fields that its class lacks.
         kept = self.rows[key] if key in self.live() else DEFAULTS
-        with self.writing(key, values["email"]):
+        with self.writing(table, key, values["email"]):
             if way == "batch":
                 with contextlib.suppress(pytikv.IncompleteWrite), self.db.batch() as batch:
                     batch.put(table, record)
@@ -163,7 +174,7 @@ class Releases(RuleBasedStateMachine):
                 return table.update(txn, key, **changes)
             return table.put(txn, dataclasses.replace(table.get(txn, key), **changes))
 
-        with self.writing(key, changes.get("email")):
+        with self.writing(table, key, changes.get("email")):
             record = self.db.run(change)
             assert (record is None) == (key not in live)
             if record is not None:
@@ -171,7 +182,7 @@ class Releases(RuleBasedStateMachine):
 
     @rule(version=versions, key=ids)
     def delete(self, version, key):
-        with self.writing(key, None):
+        with self.writing(self.tables[version], key, None):
             assert self.db.run(self.tables[version].delete, key) == (key in self.live())
             self.rows.pop(key, None)
 
@@ -184,7 +195,7 @@ class Releases(RuleBasedStateMachine):
         table, live = self.tables[version], self.live()
         if table.schema.expires is None:
             return
-        with self.writing(None, None):
+        with self.writing(table, None, None):
             assert table.sweep(self.db, full=full, batch=2).changed == len(self.rows) - len(live)
             assert set(stored_ids(self.db, table)) == live
             self.rows = {key: self.rows[key] for key in live}
@@ -193,19 +204,21 @@ class Releases(RuleBasedStateMachine):
     def build(self, version):
         table, shared = self.tables[version], self.shared_emails()
         for name in table.schema.indexes:
-            try:
-                table.build_index(self.db, name, batch=2)
-            except UniqueViolation:
-                assert self.shared_emails(self.live())
-            else:
-                assert table.index_report(self.db)[name].state == "ready"
-                table.select().using(name).count(self.db.snapshot())
+            with self.unless_contradicting(table):
+                try:
+                    table.build_index(self.db, name, batch=2)
+                except UniqueViolation:
+                    assert self.shared_emails(self.live())
+                else:
+                    assert table.index_report(self.db)[name].state == "ready"
+                    table.select().using(name).count(self.db.snapshot())
         self.forget_deleted(shared)
 
     @rule(version=versions, name=st.sampled_from(NAMES))
     def drop(self, version, name):
         if name not in self.tables[version].schema.indexes:
-            self.tables[version].drop_index(self.db, name)
+            with self.unless_contradicting(self.tables[version]):
+                self.tables[version].drop_index(self.db, name)
 
     def emails(self, keys=None):
         return [row["email"] for key, row in self.rows.items() if row["email"] and (keys is None or key in keys)]
