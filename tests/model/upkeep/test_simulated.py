@@ -100,6 +100,9 @@ class Building(Work):
     async def client(self, db: AsyncTransactionClient, name: str, rt: SimRuntime, rng: random.Random) -> None:
         if name == "client-0":
             await self.build_all(db, rt)
+            # In most runs, the other clients have finished by now. A ready index must be written too.
+            with contextlib.suppress(TikvError):
+                await db.run(self.people.put, drawn(rng, rng.choice(IDS)))
         else:
             for _ in range(30):
                 with contextlib.suppress(TikvError):

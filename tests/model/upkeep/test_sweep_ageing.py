@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import dataclasses
+import datetime
 import random
 
 import pytest
@@ -116,7 +118,9 @@ def test_a_sweeper_continues_at_the_position_of_another(skipped):
 @pytest.mark.parametrize("seed", range(6))
 def test_generated_histories(db, at, skipped, seed):
     rng, options = random.Random(seed), LAYOUTS[seed % 3]
-    table, without_expiry = logins(**options), logins(expires=None, **options)
+    # Only a view, which omits a field, may write without the stored expiry.
+    view = dataclasses.make_dataclass("View", [("id", int), ("token", str | None), ("until", datetime.datetime | None)])
+    table, without_expiry = logins(**options), logins(cls=view, expires=None, **options)
     table.put_many(db, [Login(key, None, at(-HOUR)) for key in range(100, 200)])
     table.sweep(db)
     times, unnoted = {}, set()
@@ -130,7 +134,7 @@ def test_generated_histories(db, at, skipped, seed):
                 write_pairs(db, row_pairs_of(table, row))
                 unnoted.add(key)
             else:
-                writer.put(db, row)
+                writer.put(db, writer.cls(row.id, row.token, row.until))
         at.now += rng.choice([1, 11, 60])
         if rng.random() < 0.3:
             with pytest.raises(InterruptedError):
