@@ -94,7 +94,7 @@ def test_a_copy_is_a_past_state_of_its_source_and_ready_after_the_stop(data):
             data.put(source, {b"key_0002": b"while no follower runs %d" % number})
         [marker] = unfinished(target)
         assert user_pairs(dict(other.snapshot().scan())) == dict(db.snapshot(marker.position).scan())
-    with pytest.raises(BackupError, match="run that copy with --follow"):
+    with pytest.raises(BackupError, match="continue that copy with --follow"):
         copy(source, target, kind="txn")
     assert copy(source, target, follow=at_once()).changes == 1
     assert (data.txn(target), unfinished(target), notes(source)) == (data.txn(source), [], [])

@@ -162,7 +162,9 @@ def test_rows_under_the_default_id_are_loaded_back(db, tmp_path, source, default
         export(db, table, tmp_path / source)
     # The first load replaces the rows, and the second fills an empty table.
     for options in ({}, {"checkpoint": tmp_path / "state"}):
-        report = bulk.load(db, table, iter(rows) if source == "query" else tmp_path / source, **options)
+        # A record with the default id is new, but a dict can name that id.
+        given = rows if default is None else map(dataclasses.asdict, rows)
+        report = bulk.load(db, table, iter(given) if source == "query" else tmp_path / source, **options)
         assert (report.is_complete, report.errors) == (True, [])
         assert stored(db, table) == rows
         table.truncate(db)

@@ -43,7 +43,7 @@ from pytikv.model.rows.expiry import late_notes, time_of
 from pytikv.model.rows.hooks import read_to_write
 from pytikv.model.schema.catalog.links import Link
 from pytikv.model.schema.catalog.row import READY, CatalogRow
-from pytikv.model.schema.catalog.transitions import SchemaChanged, overlapping_indexes, require_own_schema
+from pytikv.model.schema.catalog.transitions import SchemaChanged, is_empty, overlapping_indexes, require_own_schema
 from pytikv.model.schema.definition.stored_description import fields_digest
 from pytikv.model.storage.job_ledgers import label_of, stored_ledger
 from pytikv.model.storage.layout import Entry, given_key
@@ -192,6 +192,8 @@ class Check(TableJob):
     async def _prepare(self, finds_orphans: bool) -> dict[str, int]:
         """Return the ready indexes, which are to be checked, each with the timestamp since which it is complete."""
         declared = self._rows
+        if self._repairs and self._schema.is_text and self._schema.indexes:
+            await self._adopt_bare_rows()
         await self._follow_schema(needs_all_fields=True, writes=self._repairs)
         if declared is not self._rows:
             self._of_class = await declared.on(self._db.snapshot())
@@ -212,6 +214,15 @@ class Check(TableJob):
             report.skipped += sorted(name for name in new if own.state(catalog, name) != READY)
         await self._find_shared(names)
         return {name: catalog.since.get(name, 0) for name in names}
+
+    async def _adopt_bare_rows(self) -> None:
+        """Store the schema of a table that has rows but no catalog row, as after a restore of only its rows.
+
+        With text keys, queries trust the indexes of such a table, so a repair must not skip them.
+        """
+        snapshot = await self._db.snapshot()
+        if await snapshot.get(self._catalog.key) is None and not await is_empty(snapshot, self._layout.ranges(None)):
+            await self._rows.bindings.for_writing(snapshot)
 
     async def _find_shared(self, names: Sequence[str]) -> None:
         if self._schema.is_text:
