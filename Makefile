@@ -28,6 +28,10 @@ PROTOBUF_TESTS := $(addprefix tests/client/,test_every_write.py test_iterables.p
                     requests/test_request_outcomes.py resilience/test_responses.py txn/reads/test_remote_txn.py \
                     txn/writes/test_bad_input.py txn/writes/test_commit.py txn/writes/test_unreadable_responses.py \
                     watch/test_recorded.py)
+# Its releases also differ in descriptors, constructors and JSON, on which tables of messages depend.
+MESSAGE_TESTS := $(addprefix tests/,model/binding/messages model/*/test_message*.py model/records/test_codecs.py \
+                   model/records/test_hints.py model/records/test_kept_or_refused.py application/record_kinds)
+OLDEST_PROTOBUF := .cache/oldest-protobuf
 # Windows has other sockets, event loops, clocks, file locks, paths, pipes and processes.
 WINDOWS_TESTS := $(addprefix tests/,test_systems.py rt/test_readiness.py rt/test_rt_conformance.py rt/test_rt_tls.py \
                    embedded/test_embedded_txn.py::test_every_way_to_commit settings/test_url.py \
@@ -66,10 +70,10 @@ endef
 # Two installers must not write to one environment at once.
 .NOTPARALLEL:
 .DEFAULT_GOAL := help
-.PHONY: help tools uwsgi peers kube demo test test-long test-tikv last-release newest pure-protobuf windows coverage lint type sim mutate bench interop docs check generate proto lock clean
+.PHONY: help tools uwsgi peers kube demo test test-long test-tikv last-release newest pure-protobuf oldest-protobuf windows coverage lint type sim mutate bench interop docs check generate proto lock clean
 
 help: ## List the targets
-	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
+	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 17
 
 $(HAS)-base: locks/base.txt locks/dev.txt pyproject.toml src/pytikv/_version.py
 	@$(PYTHON) -c 'import sys; sys.exit(0 if sys.version_info >= (3, 14) else "pytikv needs Python 3.14 or newer, this is " + sys.version.split()[0] + "; name another with PYTHON=")'
@@ -135,6 +139,17 @@ newest: ## Run the tests that depend on Python's version with the newest one, fr
 
 pure-protobuf: ## Run the tests that depend on protobuf with its pure Python runtime, which free-threaded Python gets
 	PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION=python $(MAKE) test WORKERS=$(WORKERS) PRESET="$(if $(strip $(ARGS)),,$(PROTOBUF_TESTS))"
+
+# The folder comes first on the path, so that `.venv` supplies all other packages and keeps the latest protobuf.
+$(OLDEST_PROTOBUF)/.has: locks/oldest-protobuf.txt | $(HAS)-base
+	@echo "installing protobuf from $<"
+	@rm -rf $(@D)
+	@$(INSTALL) --require-hashes --target $(@D) -r $<
+	@touch $@
+
+oldest-protobuf: $(OLDEST_PROTOBUF)/.has ## Run the tests that depend on protobuf, and those of tables of messages, with its oldest supported release
+	PYTHONPATH="$(CURDIR)/$(OLDEST_PROTOBUF)" $(MAKE) test WORKERS=$(WORKERS) \
+	  PRESET="$(if $(strip $(ARGS)),,$(PROTOBUF_TESTS) $(MESSAGE_TESTS))"
 
 windows: $(HAS)-test ## Run the tests that depend on the system with Windows' Python under Wine (ARGS selects others); without Wine, only name it
 	@$(WINDOWS) --install || exit $$(($$? != 3)); set -ex; \

@@ -69,7 +69,7 @@ class ListResourceGroupsRequest(_message.Message):
     KEYSPACE_ID_FIELD_NUMBER: _ClassVar[int]
     with_ru_stats: bool
     keyspace_id: KeyspaceIDValue
-    def __init__(self, with_ru_stats: _Optional[bool] = ..., keyspace_id: _Optional[_Union[KeyspaceIDValue, _Mapping]] = ...) -> None: ...
+    def __init__(self, with_ru_stats: bool = ..., keyspace_id: _Optional[_Union[KeyspaceIDValue, _Mapping]] = ...) -> None: ...
 
 class ListResourceGroupsResponse(_message.Message):
     __slots__ = ("error", "groups")
@@ -87,7 +87,7 @@ class GetResourceGroupRequest(_message.Message):
     resource_group_name: str
     with_ru_stats: bool
     keyspace_id: KeyspaceIDValue
-    def __init__(self, resource_group_name: _Optional[str] = ..., with_ru_stats: _Optional[bool] = ..., keyspace_id: _Optional[_Union[KeyspaceIDValue, _Mapping]] = ...) -> None: ...
+    def __init__(self, resource_group_name: _Optional[str] = ..., with_ru_stats: bool = ..., keyspace_id: _Optional[_Union[KeyspaceIDValue, _Mapping]] = ...) -> None: ...
 
 class GetResourceGroupResponse(_message.Message):
     __slots__ = ("error", "group")
@@ -163,7 +163,7 @@ class TokenBucketRequest(_message.Message):
     is_background: bool
     is_tiflash: bool
     keyspace_id: KeyspaceIDValue
-    def __init__(self, resource_group_name: _Optional[str] = ..., ru_items: _Optional[_Union[TokenBucketRequest.RequestRU, _Mapping]] = ..., raw_resource_items: _Optional[_Union[TokenBucketRequest.RequestRawResource, _Mapping]] = ..., consumption_since_last_request: _Optional[_Union[Consumption, _Mapping]] = ..., is_background: _Optional[bool] = ..., is_tiflash: _Optional[bool] = ..., keyspace_id: _Optional[_Union[KeyspaceIDValue, _Mapping]] = ...) -> None: ...
+    def __init__(self, resource_group_name: _Optional[str] = ..., ru_items: _Optional[_Union[TokenBucketRequest.RequestRU, _Mapping]] = ..., raw_resource_items: _Optional[_Union[TokenBucketRequest.RequestRawResource, _Mapping]] = ..., consumption_since_last_request: _Optional[_Union[Consumption, _Mapping]] = ..., is_background: bool = ..., is_tiflash: bool = ..., keyspace_id: _Optional[_Union[KeyspaceIDValue, _Mapping]] = ...) -> None: ...
 
 class TokenBucketsResponse(_message.Message):
     __slots__ = ("error", "responses")
