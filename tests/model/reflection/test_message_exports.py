@@ -191,6 +191,28 @@ def test_json_lines_keep_an_extension(db, tmp_path, extended):
         load(db, extended, tmp_path / "rows.jsonl")
 
 
+REPEATED_EXTENSIONS = """
+    message_type {
+        name: "Other"
+        extension { name: "id" number: 100 label: LABEL_REPEATED type: TYPE_INT64 extendee: ".Row" }
+        extension { name: "part" number: 101 label: LABEL_REPEATED type_name: ".Row" extendee: ".Row" }
+    }
+"""
+
+
+def test_a_repeated_extension_does_not_replace_the_field_of_its_name(db, tmp_path):
+    table = extendable(REPEATED_EXTENSIONS)
+    text = "id: 1 [Other.id]: [3, 4] part { id: 2 [Other.id]: 5 } [Other.part] { [Other.id]: 6 }"
+    table.put(db, text_format.Parse(text, table.cls()))
+    export(db, table, tmp_path / "rows.jsonl")
+    assert json.loads((tmp_path / "rows.jsonl").read_text()) == {
+        "id": "1",
+        "part": {"id": "2", "[Other.id]": ["5"]},
+        "[Other.id]": ["3", "4"],
+        "[Other.part]": [{"[Other.id]": ["6"]}],
+    }
+
+
 @each_format
 def test_an_extension_that_is_not_imported_is_refused(db, tmp_path, extended, suffix):
     with pytest.raises(RowError, match="unknown extension with the number 100"):

@@ -17,7 +17,7 @@ from functools import cached_property
 from typing import Any, NamedTuple
 
 from pytikv.model.records import wire
-from pytikv.model.records.kinds.protobuf.descriptors import entry_of, is_repeated
+from pytikv.model.records.kinds.protobuf.descriptors import entry_of
 from pytikv.model.records.wire import WireField, WireFields
 from pytikv.model.schema.definition.fields import Record, number_in, records_in
 from pytikv.model.schema.definition.fit import RecordFit
@@ -69,7 +69,7 @@ class Merger:
         for field in self._descriptor.fields:
             entry, fit = entry_of(field), fits.get(field.number)
             if (inner := (entry[1] if entry else field).message_type) is not None:
-                kind = "dict" if entry else "list" if is_repeated(field) else "record"
+                kind = "dict" if entry else "list" if field.is_repeated else "record"
                 merger = self._built.get(fit or inner) or Merger(fit, inner, self._built)
                 found[field.number] = _Nested(field.name, kind, merger, field.type == field.TYPE_GROUP)
         return found

@@ -52,12 +52,6 @@ def type_name(field: Any) -> str:
     return str(getattr(field.message_type or field.enum_type, "full_name", ""))
 
 
-def is_repeated(field: Any) -> bool:
-    """Return True if a field is a list or a map."""
-    # Protobuf 7 has removed `label`.
-    return bool(field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED)
-
-
 def protobuf_class(field: Any) -> type:
     """Return the class of the values in a field that has no messages."""
     classes: dict[int, type] = {field.TYPE_BYTES: bytes, field.TYPE_STRING: str, field.TYPE_BOOL: bool}

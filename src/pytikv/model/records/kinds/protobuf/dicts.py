@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from pytikv.model.errors import RowError, explained, shown
-from pytikv.model.records.kinds.protobuf.descriptors import DOCUMENTS, entry_of, is_repeated
+from pytikv.model.records.kinds.protobuf.descriptors import DOCUMENTS, entry_of
 from pytikv.model.records.kinds.protobuf.values import filled
 
 
@@ -71,7 +71,7 @@ def _with_documents(field: Any, value: Any) -> Any:
     entry = entry_of(field)
     if entry and isinstance(value, Mapping):
         return {key: _with_documents(entry[1], one) for key, one in value.items()}
-    if is_repeated(field):
+    if field.is_repeated:
         return [_element(field.message_type, one) for one in value] if isinstance(value, (list, tuple)) else value
     return _element(field.message_type, value)
 

@@ -22,7 +22,6 @@ from pytikv.model.records.kinds.protobuf.descriptors import (
     TIMESTAMP,
     WRAPPERS,
     entry_of,
-    is_repeated,
     protobuf_class,
 )
 from pytikv.model.records.kinds.protobuf.values import converted_items, enum_number, float32, own_text, plain
@@ -37,7 +36,7 @@ def message_hints(cls: Any) -> dict[str, Any]:
 def _hint(field: Any) -> Any:
     entry = entry_of(field)
     item = _element_hint(entry[1] if entry else field)
-    if not is_repeated(field):
+    if not field.is_repeated:
         return item | None if field.has_presence else item
     container: Any = dict[protobuf_class(entry[0]), item] if entry else list[item]  # type: ignore[misc, valid-type]  # made at run time
     return Annotated[

@@ -15,14 +15,7 @@ from typing import Any, Final
 
 from google.protobuf import json_format
 
-from pytikv.model.records.kinds.protobuf.descriptors import (
-    AS_BYTES,
-    DOCUMENTS,
-    TIMES,
-    WITH_OWN_JSON,
-    entry_of,
-    is_repeated,
-)
+from pytikv.model.records.kinds.protobuf.descriptors import AS_BYTES, DOCUMENTS, TIMES, WITH_OWN_JSON, entry_of
 from pytikv.model.records.kinds.protobuf.unknown_fields import reachable_messages
 from pytikv.model.records.kinds.protobuf.values import fill
 
@@ -51,16 +44,33 @@ def json_of(message: Any) -> Any:
 def _by_field(message: Any) -> dict[str, Any]:
     rest, nested = copy.copy(message), dict[str, Any]()
     for field, value in message.ListFields():
+        if field.is_extension:
+            rest.ClearExtension(field)
+            nested[f"[{field.full_name}]"] = _extension(type(message), field, value)
+            continue
         entry = entry_of(field)
-        if field.is_extension or (entry[1] if entry else field).message_type is None:
+        if (entry[1] if entry else field).message_type is None:
             continue
         rest.ClearField(field.name)
         if entry:
             nested[field.name] = {key: json_of(value[key]) for key in sorted(value)}
         else:
-            nested[field.name] = list(map(json_of, value)) if is_repeated(field) else json_of(value)
+            nested[field.name] = list(map(json_of, value)) if field.is_repeated else json_of(value)
     found = _as_dict(rest) | nested
     return {field.name: found[field.name] for field in message.DESCRIPTOR.fields if field.name in found} | found
+
+
+def _extension(cls: Any, field: Any, value: Any) -> Any:
+    """Return the JSON value of an extension of the message class `cls`."""
+    if field.message_type is not None:
+        return list(map(json_of, value)) if field.is_repeated else json_of(value)
+    alone = cls()
+    if field.is_repeated:
+        alone.Extensions[field].extend(value)
+    else:
+        alone.Extensions[field] = value
+    [found] = _as_dict(alone).values()
+    return found
 
 
 def _member(value: Any) -> Any:
@@ -72,7 +82,8 @@ def _member(value: Any) -> Any:
 @functools.lru_cache(1024)
 def _is_lossless(described: Any) -> bool:
     """Return True if protobuf's JSON has every value of a message, unless it raises an error."""
-    return WITH_OWN_JSON.isdisjoint(one.full_name for one in reachable_messages(described))
+    # Protobuf 6.31 writes a repeated extension under its short name, where it replaces a field of that name.
+    return not any(one.full_name in WITH_OWN_JSON or one.extension_ranges for one in reachable_messages(described))
 
 
 def _bytes_of(message: Any) -> bytes:

@@ -9,7 +9,7 @@ from typing import Any
 
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from pytikv.model.records.kinds.protobuf.descriptors import entry_of, is_repeated
+from pytikv.model.records.kinds.protobuf.descriptors import entry_of
 
 
 def unknown_fields(message: Any) -> list[Any]:
@@ -31,7 +31,7 @@ def nested_messages(message: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[
     for field, value in message.ListFields():
         entry = entry_of(field)
         if (entry[1] if entry else field).message_type is not None:
-            for one in value.values() if entry else value if is_repeated(field) else [value]:
+            for one in value.values() if entry else value if field.is_repeated else [value]:
                 yield from nested_messages(one, (*path, field))
 
 

@@ -26,7 +26,6 @@ from pytikv.model.records.kinds.protobuf.descriptors import (
     WRAPPERS,
     entry_of,
     is_message,
-    is_repeated,
     may_hold_times,
     protobuf_class,
     type_name,
@@ -97,7 +96,7 @@ def _times_in(message: Any) -> Iterator[Any]:
         if field.message_type is None or not may_hold_times(field.message_type):
             continue
         items = held.values() if entry_of(field) else held
-        for nested in items if is_repeated(field) else [held]:
+        for nested in items if field.is_repeated else [held]:
             yield from _times_in(nested)
 
 
@@ -165,7 +164,7 @@ def _setters(message: Any, is_json: bool) -> dict[str, tuple[str, str, bool, Cal
     for field in message.fields:
         oneof = getattr(field.containing_oneof, "name", "")
         # In JSON, null is one of the things that a `Value` can hold, and the only member of `NullValue`.
-        is_value = type_name(field) in (PACKAGE + "Value", NULL_VALUE) and not is_repeated(field)
+        is_value = type_name(field) in (PACKAGE + "Value", NULL_VALUE) and not field.is_repeated
         skips_none = not is_value if is_json else field.has_presence
         found[field.name] = (field.name, oneof, skips_none, _setter(field, is_json))
     return {field.json_name: found[field.name] for field in message.fields if is_json} | found
@@ -200,7 +199,7 @@ def _setter(field: Any, is_json: bool) -> Callable[[Any, Any], None]:
     if entry:
         convert_key, has_bool_keys = _scalar_converter(entry[0], is_json), protobuf_class(entry[0]) is bool
         return set_map
-    if is_repeated(field):
+    if field.is_repeated:
         return set_list
     if convert is None:
         return lambda message, value: fill(getattr(message, name), value, is_json)
