@@ -75,6 +75,7 @@ nav:
           - Coming from another library: howto/migrate.md
           - A FastAPI service: howto/service.md
           - Django, Flask and Celery: howto/django-flask-celery.md
+          - Store large values: howto/large-values.md
           - Request contexts: howto/context.md
           - Type checkers: howto/type-checkers.md
       - More on tables:

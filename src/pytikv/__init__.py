@@ -1,7 +1,7 @@
 """A client for TiKV, the distributed key-value store.
 
     with pytikv.connect("embedded://:memory:") as db:
-        db.run(lambda txn: txn.put(b"k", b"v"))
+        db.put(b"k", b"v")
 
 `connect` and `connect_async` open a client for transactions, and for the typed tables of `pytikv.model`. They take a
 URL: a store in this process (``embedded://``) or a cluster (``tikv://``). `RawClient` and `AsyncRawClient` read and

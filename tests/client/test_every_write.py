@@ -253,6 +253,8 @@ WRITES: dict[str, list[Write]] = {
         commit(KEYS[:2], pipelined=True, isolation="SI", flush_keys=1, flush_bytes=1),
     ],
     "TransactionClient.run": [Write(lambda db: db.run(put_all, [b"a"], attempts=2))],
+    "TransactionClient.put": [Write(lambda db: db.put(b"a", b"new"))],
+    "TransactionClient.delete": [Write(lambda db: db.delete(b"a"))],
     "TransactionClient.batch": [Write(record_batch, rows_of(ROWS))],
     "TransactionClient.delete_range": [Write(lambda db: db.delete_range(b"a", b"z"))],
     "TransactionClient.unsafe_destroy_range": [Write(lambda db: db.unsafe_destroy_range(b"a", b"z"))],
@@ -330,11 +332,11 @@ BLOCKING_WRITES: dict[str, Callable[[Blocking], Any]] = {
 OF_CLIENTS = "close cluster_id config connect is_owner ping region_ranges serve_metrics sla url with_options"
 WRITES_NOTHING = {
     "RawClient": f"{OF_CLIENTS} batch_get batch_get_ttl batch_scan checksum exists get get_ttl scan scan_prefix",
-    "TransactionClient": f"{OF_CLIENTS} begin check_consistency current_timestamp gc_state list_locks mvcc "
+    "TransactionClient": f"{OF_CLIENTS} begin check_consistency current_timestamp gc_state get list_locks mvcc "
     "mvcc_by_start_ts safe_timestamp snapshot watch",
     "Transaction": "assert_exists assert_not_exists batch_delete batch_get batch_get_for_update batch_put commit_ts "
     "delete delete_prefix delete_range exists_for_update get get_for_update insert is_open is_pessimistic is_pipelined "
-    "id lock_keys outcome put rollback savepoint scan scan_prefix start_ts",
+    "batch_scan id lock_keys outcome put rollback savepoint scan scan_prefix start_ts",
     "Table": "by by_for_update c delete delete_many description exists get get_for_update get_many get_many_for_update "
     "index_report index_states insert insert_many name put put_many reflect select update watch",
     "Select": "aggregate all allow_scan allow_sort arrow count count_by distinct exists explain first group_by iter "

@@ -74,6 +74,11 @@ class Draw:
         reverse, keys_only = self.rng.random() < 0.5, self.rng.random() < 0.2
         return f"list({reader}.{where}, limit={limit}, batch_size={size}, {reverse=}, {keys_only=}))"
 
+    def batch_scan(self, reader: str) -> str:
+        ranges = ", ".join(f"({self.range()})" for _ in range(self.rng.randrange(4)))
+        reverse, keys_only = self.rng.random() < 0.5, self.rng.random() < 0.2
+        return f"{reader}.batch_scan([{ranges}], each_limit={self.one(COUNTS, ODD_COUNTS)}, {reverse=}, {keys_only=})"
+
     def split(self) -> str:
         # An embedded store makes no regions, so the result differs.
         return f"client.split([{self.rng.choice(KEYS)}]) and None or None"
@@ -120,6 +125,7 @@ class Draw:
             f"txn.get({key})",
             f"txn.batch_get({self.keys()})",
             self.scan("txn"),
+            self.batch_scan("txn"),
             f"txn.put({key}, b'1'), txn.{self.rng.choice(['assert_exists', 'assert_not_exists'])}({key})",
             f"txn.get_for_update({key}, only_if_exists={self.rng.random() < 0.5})",
             f"txn.batch_get_for_update({self.keys()})",
@@ -128,6 +134,7 @@ class Draw:
         # A competing writer would wait for the transaction's locks.
         if not locks:
             calls += [f"client.run(lambda other: other.put({self.rng.choice(KEYS)}, b'other'))"] * 3
+            calls += [f"client.get({key})"]
         return self.rng.choice(calls)
 
     def txn(self) -> list[str]:
@@ -145,6 +152,11 @@ class Draw:
             f"{snapshot}.batch_get({self.keys()})",
             f"{snapshot}.get_with_commit_ts({self.key()}) is None",
             *[self.scan(snapshot)] * 3,
+            self.batch_scan(snapshot),
+            f"client.get({self.key()})",
+            *[f"client.put({self.key()}, {self.value()})"] * 2,
+            f"client.with_options(max_entry_bytes=256).put({self.key()}, {self.value()})",
+            f"client.delete({self.key()})",
             f"client.snapshot({self.rng.choice(['0', '-1', '2**63', '2**64 - 1', '2**64'])}).get(b'never')",
             "(past := client.snapshot(client.current_timestamp())) and None",
             f"client.delete_range({self.range()})",

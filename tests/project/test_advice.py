@@ -45,8 +45,9 @@ MISTAKES = [
     (import_apply, ImportError, r"pytikv\.model\.Migrations"),
     (lambda db: pytikv.model.plan, AttributeError, "pytikv schema"),
     (lambda db: pytikv.model.Upgrade, AttributeError, r"CreateTable\(upgrade=\)"),
-    (lambda db: db.put(b"k", b"v"), AttributeError, r"txn\.put\(\.\.\.\).*db\.run.*RawClient"),
-    (lambda db: db.get(b"k"), AttributeError, r"txn\.get\(\.\.\.\)"),
+    (lambda db: db.insert(b"k", b"v"), AttributeError, r"txn\.insert\(\.\.\.\).*db\.run.*RawClient"),
+    (lambda db: db.scan(), AttributeError, r"txn\.scan\(\.\.\.\)"),
+    (lambda db: db.set(b"k", b"v"), AttributeError, r"write put\(key, value\)"),
     (lambda db: db.nothing, AttributeError, "^'TransactionClient' object has no attribute 'nothing'$"),
     (lambda db: db.run(lambda txn: txn.set(b"k", b"v")), AttributeError, r"write put\(key, value\)"),
     (lambda db: pytikv.Table, AttributeError, r"from pytikv\.model import Table"),
@@ -79,7 +80,7 @@ def test_the_error_says_what_to_write(db, mistake, kind, advice):
 
 def test_the_wrong_names_are_still_missing(db):
     with db.begin() as txn:
-        pairs = [(db, "put"), (type(db), "get"), (txn, "set"), (type(txn), "set"), (pytikv, "Table")]
+        pairs = [(db, "insert"), (db, "set"), (txn, "set"), (type(txn), "set"), (pytikv, "Table")]
         assert [name for owner, name in pairs if hasattr(owner, name) or name in dir(owner)] == []
 
 
@@ -91,8 +92,8 @@ def test_the_advice_does_not_slow_down_the_attributes_of_a_transaction(kind):
 def test_asyncio_gets_the_same_advice():
     async def main():
         async with pytikv.connect_async(MEMORY) as db:
-            with pytest.raises(AttributeError, match=r"txn\.get"):
-                await db.get(b"k")
+            with pytest.raises(AttributeError, match=r"txn\.batch_get"):
+                await db.batch_get([b"k"])
             with pytest.raises(AttributeError, match="write put"):
                 await db.run(lambda txn: txn.set(b"k", b"v"))
 

@@ -8,25 +8,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 _OF_KEYS: Final = frozenset(
-    {
-        "batch_delete",
-        "batch_get",
-        "batch_put",
-        "delete",
-        "delete_prefix",
-        "get",
-        "insert",
-        "put",
-        "scan",
-        "scan_prefix",
-        "set",
-    }
+    {"batch_delete", "batch_get", "batch_put", "batch_scan", "delete_prefix", "insert", "scan", "scan_prefix"}
 )
 _HIDDEN: Final = ("set", "put_if_absent")
 
 
 class NeedsTransaction:
-    """Base class of transaction clients, which have no methods for keys."""
+    """Base class of transaction clients, whose only methods for keys are `get`, `put` and `delete`."""
 
     __slots__ = ()
 
@@ -34,12 +22,13 @@ class NeedsTransaction:
     if not TYPE_CHECKING:
 
         def __getattr__(self, name: str) -> Any:
+            if name == "set":
+                raise AttributeError(f"{type(self).__name__!r} object has no attribute 'set': write put(key, value)")
             if name not in _OF_KEYS:
                 # The ordinary look-up raises Python's own error again, or that of a property.
                 return object.__getattribute__(self, name)
-            method = "put" if name == "set" else name
             raise AttributeError(
-                f"{type(self).__name__!r} object has no attribute {name!r}: call txn.{method}(...) in a transaction of "
+                f"{type(self).__name__!r} object has no attribute {name!r}: call txn.{name}(...) in a transaction of "
                 "db.run(function) or db.begin(). For keys without transactions, use a RawClient"
             )
 

@@ -27,6 +27,9 @@ class ViewOptions(TypedDict, total=False):
     batch_concurrency: int | None
     sync: bool | None
     isolation: DefaultIsolation | None
+    causal: bool | None
+    max_entry_bytes: int | None
+    max_txn_bytes: int | None
     strict: bool | None
     disk_full: DefaultDiskFull | None
 
@@ -97,5 +100,8 @@ class ConnectOptions(TypedDict, total=False):
     forwarding: bool
     addresses: Mapping[str, str] | Sequence[tuple[str, str]] | str
     isolation: DefaultIsolation
+    causal: bool
+    max_entry_bytes: int
+    max_txn_bytes: int
     strict: bool
     disk_full: DefaultDiskFull

@@ -34,6 +34,10 @@ Priority = Literal["low", "normal", "high"]
 DefaultDiskFull = Literal["not_allowed", "almost_full"]
 DefaultIsolation = Literal["SI", "serializable"]
 
+MAX_ENTRY_BYTES: Final = 6 << 20
+MAX_TXN_BYTES: Final = 100 << 20
+"""The default size limits of a transaction, as in TiDB."""
+
 _TLS_PATHS: Final = ("ca", "cert", "key")
 _SLA: Final = "names with seconds between 0.001 and 86400, such as {'core': 0.05} or 'core=0.05'"
 
@@ -319,6 +323,20 @@ class ClientConfig(kinds.Checked):
     a plain `get` or a count returns the data from the transaction's start, and writing such a value back undoes newer
     writes without an error: read with `get_for_update` there. A write of a single row with the client, such as
     `table.put(db, record)`, is serializable at either level."""
+
+    causal: bool = field(default=False, metadata=kinds.kind(kinds.boolean, view="all"))
+    """Default of the transaction option `causal`, which saves a request to PD in each commit. It applies to `begin`,
+    `run` and `GroupCommit`. The transactions that pytikv runs for itself, as in migrations and backups, ignore it."""
+
+    max_entry_bytes: int = field(default=MAX_ENTRY_BYTES, metadata=kinds.kind(kinds.integer(1, 1 << 25), view="all"))
+    """Default of the transaction option `max_entry_bytes`: the largest size of a key with its value. It applies to
+    `begin`, `run`, `GroupCommit`, batches, and writes with the client such as `db.put(key, value)`. The transactions
+    that pytikv runs for itself ignore it, but a higher limit lets jobs such as `backfill` rewrite large rows."""
+
+    max_txn_bytes: int = field(default=MAX_TXN_BYTES, metadata=kinds.kind(kinds.integer(1, 1 << 40), view="all"))
+    """Default of the transaction option `max_txn_bytes`: the largest size of all writes together. It applies to
+    `begin`, `run`, `GroupCommit`, batches, and writes with the client. The transactions that pytikv runs for itself
+    ignore it."""
 
     strict: bool = field(default=True, metadata=kinds.kind(kinds.boolean, view="all"))
     """Whether the few checks that can have false positives raise errors. If False, they give warnings and the

@@ -20,11 +20,11 @@ class Hazard(enum.Enum):
     """The checks under `strict`. Each value has what the check finds, and a correct program that triggers it."""
 
     READ_BESIDE_TRANSACTION = (
-        "A table or a counter is passed the client for a read inside a transaction's block.",
+        "`db.get`, or a read of a table or a counter, uses the client inside a transaction's block.",
         "A helper reads settings that need not be consistent with the transaction.",
     )
     WRITE_BESIDE_TRANSACTION = (
-        "A table or a counter is passed the client for a write inside a transaction's block.",
+        "`db.put`, `db.delete`, or a write of a table or a counter uses the client inside a transaction's block.",
         "A helper writes an audit row that must survive a rollback.",
     )
     REUSED_ITERATOR = (

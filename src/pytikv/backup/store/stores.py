@@ -23,6 +23,7 @@ from pytikv.client.txn.admin import range_deletes
 from pytikv.client.txn.blocking.client import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
+from pytikv.client.txn.options import OWN_DEFAULTS
 from pytikv.codec.memcomparable import is_version
 from pytikv.errors import (
     CommitUndetermined,
@@ -111,7 +112,7 @@ class Store:
         self.first: RawClient | TransactionClient
         if isinstance(target, (RawClient, TransactionClient)) and target.url == _PRIVATE:
             # No other client can open this store, so it has no data of the other kind.
-            self.first = target
+            self.first = target if isinstance(target, RawClient) else target.with_options(**OWN_DEFAULTS)
         else:
             options = {"max_message_bytes": _MAX_RESPONSE_BYTES, **_MARKER_OPTIONS, **_relaxed_timeouts(target)}
             self.first = stack.enter_context(connect_for_admin(RawClient, target, **options))
@@ -151,7 +152,9 @@ class Store:
         with self._connecting:
             if kind not in self._clients:
                 client_type: Any = TransactionClient if kind == "txn" else RawClient
-                client = connect_for_admin(client_type, self.first, max_message_bytes=_MAX_RESPONSE_BYTES)
+                client = connect_for_admin(
+                    client_type, self.first, max_message_bytes=_MAX_RESPONSE_BYTES, **OWN_DEFAULTS
+                )
                 self._clients[kind] = self._stack.enter_context(client)
                 if isinstance(client, TransactionClient):
                     use_large_requests(client)

@@ -14,7 +14,6 @@ from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.blocking_base import BlockingBase, listed
 from pytikv.client.inherited import connect_again
 from pytikv.client.missing_methods import HasNoPutIfAbsent
-from pytikv.client.pages import Pair
 from pytikv.client.raw.batch_writer import RawBatchWriter
 from pytikv.client.raw.client import AsyncRawClient, PairsArgument
 from pytikv.client.scans import Scans
@@ -53,8 +52,8 @@ class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient], HasNoPutIfA
         """Return a client with other options that shares the connections. None keeps an option.
 
         Further options: service_class, rpc_timeout, match_labels, retry_lost_writes, max_key_size, request_source,
-        resource_group, resource_group_tag, batch_put_bytes, batch_keys, batch_concurrency, sync, isolation, strict,
-        disk_full.
+        resource_group, resource_group_tag, batch_put_bytes, batch_keys, batch_concurrency, sync, isolation, causal,
+        max_entry_bytes, max_txn_bytes, strict, disk_full.
 
         `service_class` is an alternative to `timeout`. Raises ConfigError.
         """
@@ -191,20 +190,6 @@ class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient], HasNoPutIfA
     def batch_delete(self, keys: Iterable[bytes]) -> None:
         """Delete keys. They need not exist. Raises BatchError like `batch_put`."""
         self._rt.run(self._core.batch_delete(listed(keys)))
-
-    def batch_scan(
-        self,
-        ranges: Iterable[tuple[bytes | None, bytes | None]],
-        *,
-        each_limit: int,
-        reverse: bool = False,
-        keys_only: bool = False,
-    ) -> list[list[Pair]]:
-        """Scan several ranges at once. Return a list for each range, with up to `each_limit` pairs. Ranges may
-        overlap."""
-        return self._rt.run(
-            self._core.batch_scan(listed(ranges), each_limit=each_limit, reverse=reverse, keys_only=keys_only)
-        )
 
     def delete_range(self, start: bytes | None, end: bytes | None) -> None:
         """Delete all keys of `[start, end)`. This is not atomic: after an error, some keys may be deleted.

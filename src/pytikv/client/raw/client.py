@@ -8,12 +8,12 @@ Any number of tasks of one event loop may share a client. Besides the errors in 
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Self, cast
 
 from pytikv.calls.current import deadline, end_of_call, seconds_of_call
-from pytikv.calls.iterators import note_committed, take_all
+from pytikv.calls.iterators import note_committed
 from pytikv.calls.outcome import settle
 from pytikv.client.arguments import (
     check_bytes,
@@ -31,16 +31,15 @@ from pytikv.client.base import PING_KEY, AsyncBase
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.missing_methods import HasNoPutIfAbsent
 from pytikv.client.observed import ObservedPages, record_raw_page, recorded
-from pytikv.client.pages import Page, Pages, Paging, Pair, ScanSpec, Span, drain
+from pytikv.client.pages import Page, Pages, Paging, Pair, ScanSpec, Span
 from pytikv.client.raw import updates
 from pytikv.client.raw.backend import RawBackend, Ttl, open_backend
 from pytikv.client.raw.batch_writer import AsyncRawBatchWriter
 from pytikv.client.raw.long_keys import key_too_long
 from pytikv.client.raw.range_guard import is_guarded, refuse_transactional_data, refuse_versions
 from pytikv.client.raw.updates import ttl_to_keep
-from pytikv.client.resilience.admission import gather_parts
 from pytikv.client.scanning import Scan
-from pytikv.client.scans import AsyncScans
+from pytikv.client.scans import AsyncScans, drain_all, listed_ranges
 from pytikv.errors import BatchError, InvalidArgument, TikvError, WrongType, format_key
 from pytikv.observe.redaction import containing, quote_error
 from pytikv.observe.telemetry import Telemetry
@@ -108,8 +107,8 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans, HasNoPutIfAbsent):
         """Return a client with other options that shares the connections. None keeps an option.
 
         Further options: service_class, rpc_timeout, match_labels, retry_lost_writes, max_key_size, request_source,
-        resource_group, resource_group_tag, batch_put_bytes, batch_keys, batch_concurrency, sync, isolation, strict,
-        disk_full.
+        resource_group, resource_group_tag, batch_put_bytes, batch_keys, batch_concurrency, sync, isolation, causal,
+        max_entry_bytes, max_txn_bytes, strict, disk_full.
 
         `service_class` is an alternative to `timeout`. Raises ConfigError.
         """
@@ -332,22 +331,8 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans, HasNoPutIfAbsent):
         pages = raw_scan(self._connection.rt, self._unobserved, spec)
         return pages if telemetry is None else ObservedPages(pages, partial(record_raw_page, pages, telemetry))
 
-    async def batch_scan(
-        self,
-        ranges: Iterable[tuple[bytes | None, bytes | None]],
-        *,
-        each_limit: int,
-        reverse: bool = False,
-        keys_only: bool = False,
-    ) -> list[list[Pair]]:
-        """Scan several ranges at once. Return a list for each range, with up to `each_limit` pairs. Ranges may
-        overlap."""
-        check_count("each_limit", each_limit, low=0)
-        scans = [
-            self._scan(start, end, each_limit, reverse, keys_only, min(max(each_limit, 1), 1024))
-            for start, end in _ranges(ranges)
-        ]
-        return await gather_parts(self._connection.rt, *map(drain, scans)) if scans else []
+    async def _scan_all(self, specs: Sequence[ScanSpec]) -> list[list[Pair]]:
+        return await drain_all(self._connection.rt, [self._pages(spec) for spec in specs])
 
     async def delete_range(self, start: bytes | None, end: bytes | None) -> None:
         """Delete all keys of `[start, end)`. This is not atomic: after an error, some keys may be deleted.
@@ -390,7 +375,7 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans, HasNoPutIfAbsent):
         check_bytes("data", data)
         if not isinstance(name, str) or not isinstance(version, str):
             raise WrongType("name and version of a coprocessor must be strings")
-        spans = [KeyRange(*check_range(start, end)) for start, end in _ranges(ranges)]
+        spans = [KeyRange(*check_range(start, end)) for start, end in listed_ranges(ranges)]
         return await self._backend.coprocessor(name, version, spans, data)
 
     # --- upkeep -------------------------------------------------------------------------------------------------------
@@ -425,15 +410,6 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans, HasNoPutIfAbsent):
         return await collect_raw_garbage(
             shared.txn_backend.with_config(config), life_time, timeout=timeout, on_progress=on_progress
         )
-
-
-def _ranges(ranges: Iterable[tuple[bytes | None, bytes | None]]) -> list[tuple[bytes | None, bytes | None]]:
-    if isinstance(ranges, (bytes, str)) or not isinstance(ranges, Iterable):
-        raise WrongType("ranges must be an iterable of (start, end)")
-    found = take_all(ranges)
-    if any(not isinstance(one, (tuple, list)) or len(one) != 2 for one in found):
-        raise WrongType("a range must be (start, end)")
-    return found
 
 
 def _report(name: str, count: int, failed: dict[bytes, TikvError]) -> None:

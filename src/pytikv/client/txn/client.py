@@ -11,30 +11,31 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, Self, get_args
+from typing import TYPE_CHECKING, Any, Self
 
 from pytikv.calls.current import deadline, seconds_of_call
-from pytikv.client.arguments import check_barrier_ttl, check_count
+from pytikv.client.arguments import check_barrier_ttl, check_count, check_key, check_value
 from pytikv.client.base import PING_KEY
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.missing_methods import NeedsTransaction
 from pytikv.client.observed import recorded
-from pytikv.client.txn import engine
+from pytikv.client.txn import engine, one_line_calls
 from pytikv.client.txn.admin.facade import AsyncAdministration
 from pytikv.client.txn.backend.interface import STOP_SAFE_TIMESTAMP, WATCHES, TxnBackend, open_txn_backend
 from pytikv.client.txn.batches.record_batches import AsyncBatchWriter
 from pytikv.client.txn.factories import PLAIN, Factories
-from pytikv.client.txn.options import TxnOptions, read_options, txn_options
+from pytikv.client.txn.options import TxnOptions, read_options, txn_options, usual_options
 from pytikv.client.txn.retries.arguments import NOT_GIVEN, check_keywords, shows_none
 from pytikv.client.txn.retries.attempts import Attempts
 from pytikv.client.txn.retries.loop import run_retried
 from pytikv.client.txn.retries.scheduler import Scheduler
 from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.client.txn.state.nesting import check_key_read, check_key_write
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import ClientClosed, WrongType
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.interface import Runtime
-from pytikv.settings.client_config import ClientConfig, DefaultIsolation, view_options
+from pytikv.settings.client_config import ClientConfig, view_options
 from pytikv.types import MAX_TIMESTAMP, Timestamp
 
 if TYPE_CHECKING:
@@ -45,9 +46,6 @@ if TYPE_CHECKING:
     from pytikv.client.watch.changes import Change
     from pytikv.client.watch.watch import AsyncWatch
     from pytikv.settings.url import Target
-
-_USUAL_OPTIONS = {level: txn_options({"isolation": level}) for level in get_args(DefaultIsolation)}
-"""The options of a transaction without arguments, by the client's isolation."""
 
 
 async def _open_with_engine(rt: Runtime, target: Target, config: ClientConfig) -> TxnBackend:
@@ -103,8 +101,8 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
         """Return a client with other options that shares the connections. None keeps an option.
 
         Further options: service_class, rpc_timeout, match_labels, request_source, resource_group, resource_group_tag,
-        batch_concurrency, sync, isolation, strict, disk_full. `service_class` is an alternative to `timeout`. Raises
-        ConfigError.
+        batch_concurrency, sync, isolation, causal, max_entry_bytes, max_txn_bytes, strict, disk_full. `service_class`
+        is an alternative to `timeout`. Raises ConfigError.
         """
         return self._view({"timeout": timeout, "replica_read": replica_read, "priority": priority, **options})
 
@@ -121,10 +119,16 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
 
     def _txn_options(self, pessimistic: bool, options: Mapping[str, Any]) -> TxnOptions:
         """Return the options for the arguments of `begin`. Raises WrongType, InvalidArgument."""
-        isolation = self._backend.config.isolation
+        config = self._backend.config
         if pessimistic is False and not options:
-            return _USUAL_OPTIONS[isolation]
-        return txn_options({"isolation": isolation, "pessimistic": pessimistic, **options})
+            return usual_options(config.isolation, config.causal, config.max_entry_bytes, config.max_txn_bytes)
+        defaults = {
+            "isolation": config.isolation,
+            "causal": config.causal,
+            "max_entry_bytes": config.max_entry_bytes,
+            "max_txn_bytes": config.max_txn_bytes,
+        }
+        return txn_options({**defaults, "pessimistic": pessimistic, **options})
 
     @shows_none
     async def run[*Ts, T](
@@ -178,6 +182,32 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
         snapshot = self._factories.snapshot(self._backend, ts, read_options(options))
         snapshot._connection = self._connection
         return snapshot
+
+    async def get(self, key: bytes) -> bytes | None:
+        """Return the newest value of `key`, or None if it does not exist. Each call reads a new snapshot.
+
+        Raises InvalidArgument inside the block of a transaction, whose writes it would miss.
+        """
+        check_key(key)
+        check_key_read(self._backend)
+        return await one_line_calls.read(self, lambda snapshot: snapshot.get(key))
+
+    async def put(self, key: bytes, value: bytes) -> None:
+        """Write a pair in a transaction of its own. Conflicts are retried, so the last write wins.
+
+        To write a value that depends on a read, use `run`. Raises TransactionTooLarge, CommitUndetermined, and
+        InvalidArgument inside the block of a transaction, whose rollback would not undo the write.
+        """
+        check_key(key)
+        check_value(value)
+        check_key_write(self._backend, "put")
+        await one_line_calls.write(self, lambda txn, key: txn.put(key, value), key)
+
+    async def delete(self, key: bytes) -> None:
+        """Delete a key in a transaction of its own. The key need not exist. Otherwise like `put`."""
+        check_key(key)
+        check_key_write(self._backend, "delete")
+        await one_line_calls.write(self, lambda txn, key: txn.delete(key), key)
 
     def batch(
         self, *, max_items: int | None = None, max_bytes: int = MAX_BYTES, concurrency: int = 8

@@ -20,7 +20,7 @@ from typing import Any, Final, Self, cast
 from pytikv.calls.outcome import may_retry
 from pytikv.client.arguments import check_keys
 from pytikv.client.observed import ObservedPages
-from pytikv.client.pages import Pages, ScanSpec
+from pytikv.client.pages import Pages
 from pytikv.client.txn.factories import Factories
 from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.options import TxnOptions
@@ -163,8 +163,7 @@ class ObservedSnapshot(AsyncSnapshot):
         wanted = check_keys(keys)
         return _record(self, "snapshot_batch_get", super().batch_get, wanted, keys=len(wanted))
 
-    def _pages(self, spec: ScanSpec) -> Pages:
-        pages = super()._pages(spec)
+    def _recorded(self, pages: Pages) -> Pages:
         return ObservedPages(pages, partial(_record, self, "snapshot_scan", pages.next_page))
 
 

@@ -20,7 +20,7 @@ from typing import Any, Final, Literal, get_args
 
 from pytikv.client.txn.backend.interface import DEFAULT_CONTEXT, RequestContext
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.settings.client_config import Priority, ReplicaRead
+from pytikv.settings.client_config import MAX_ENTRY_BYTES, MAX_TXN_BYTES, Priority, ReplicaRead
 from pytikv.settings.kinds import instead_of
 
 Isolation = Literal["SI", "RC", "RCCheckTS"]
@@ -224,7 +224,8 @@ class TxnOptions:
     causal: bool = field(default=False, metadata=_FLAG)
     """Whether the commit timestamp need only be later than the commits of the data that this transaction read or wrote,
     and not later than all earlier commits. This saves a request to PD with `async_commit` and `one_pc`. As a result, a
-    snapshot of the past may include this transaction and yet lack an unrelated transaction that committed earlier."""
+    snapshot of the past may include this transaction and yet lack an unrelated transaction that committed earlier.
+    If this option is left out, the client's `causal` applies."""
 
     async_commit_keys: int = field(default=256, metadata=_kind(_count(1, 65_536)))
     """Largest number of keys for `async_commit`."""
@@ -271,14 +272,14 @@ class TxnOptions:
     memory. Such a transaction must be optimistic, and needs `isolation="SI"`, because it cannot check its reads. It
     cannot use savepoints, locks, `async_commit` or `one_pc`."""
 
-    max_entry_bytes: int = field(default=6 << 20, metadata=_kind(_count(1, 1 << 25)))
+    max_entry_bytes: int = field(default=MAX_ENTRY_BYTES, metadata=_kind(_count(1, 1 << 25)))
     """Largest size of a key with its value. `put` raises TransactionTooLarge above this limit. TiKV has a separate
     limit, raftstore.raft-entry-max-size, which is 8 MiB by default. If a key with its value exceeds TiKV's limit, the
-    commit fails. A message is limited to 32 MiB."""
+    commit fails. A message is limited to 32 MiB. If this option is left out, the client's `max_entry_bytes` applies."""
 
-    max_txn_bytes: int = field(default=100 << 20, metadata=_kind(_count(1, 1 << 40)))
+    max_txn_bytes: int = field(default=MAX_TXN_BYTES, metadata=_kind(_count(1, 1 << 40)))
     """Largest size of all writes together. `put` raises TransactionTooLarge above this limit. The limit does not apply
-    to a transaction with `pipelined`."""
+    to a transaction with `pipelined`. If this option is left out, the client's `max_txn_bytes` applies."""
 
     flush_keys: int = field(default=10_000, metadata=_kind(_count(1, 10_000_000)))
     """With `pipelined`, writes are flushed to the stores once they have reached both this number of keys and
@@ -383,6 +384,19 @@ def at_leaders(options: ReadOptions) -> ReadOptions:
 
 _DEFAULT_TXN: Final = TxnOptions()
 _DEFAULT_READ: Final = ReadOptions()
+
+OWN_DEFAULTS: Final[Mapping[str, Any]] = {
+    "causal": False,
+    "max_entry_bytes": MAX_ENTRY_BYTES,
+    "max_txn_bytes": MAX_TXN_BYTES,
+}
+"""Replaces a client's defaults in the library's own transactions, which an application must not weaken or limit."""
+
+
+@functools.lru_cache(_CACHE_SIZE)
+def usual_options(isolation: TxnIsolation, causal: bool, max_entry_bytes: int, max_txn_bytes: int) -> TxnOptions:
+    """Return the options of a transaction without arguments, given the defaults of its client."""
+    return TxnOptions(isolation=isolation, causal=causal, max_entry_bytes=max_entry_bytes, max_txn_bytes=max_txn_bytes)
 
 
 def txn_options(options: Mapping[str, Any]) -> TxnOptions:

@@ -8,14 +8,14 @@ With isolation `RC` and no given timestamp, each read fetches its own instead.
 
 from __future__ import annotations
 
-from collections.abc import Coroutine, Generator, Iterable
+from collections.abc import Coroutine, Generator, Iterable, Sequence
 from typing import Any
 
 from pytikv.calls.current import end_of_call
 from pytikv.client.arguments import check_key, check_keys, refuse_unix_time
 from pytikv.client.connections.shared_loads import SharedLoads
-from pytikv.client.pages import Pages, ScanSpec
-from pytikv.client.scans import AsyncScans
+from pytikv.client.pages import Pages, Pair, ScanSpec
+from pytikv.client.scans import AsyncScans, drain_all
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.backend.shared_state import SPARE
@@ -165,4 +165,15 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
         return self._backend.config.strict
 
     def _pages(self, spec: ScanSpec) -> Pages:
-        return engine.SnapshotScan(self._reader or self._begin, spec)
+        return self._recorded(engine.SnapshotScan(self._reader or self._begin, spec))
+
+    async def _scan_all(self, specs: Sequence[ScanSpec]) -> list[list[Pair]]:
+        if not specs:
+            return []
+        # With isolation RC, each scan would otherwise fetch a timestamp of its own.
+        reader = self._reader or await self._begin()
+        return await drain_all(self._backend.rt, [self._recorded(engine.SnapshotScan(reader, spec)) for spec in specs])
+
+    def _recorded(self, pages: Pages) -> Pages:
+        """Return `pages`. The observed subclass wraps the scan, so that each page is recorded as a call."""
+        return pages

@@ -22,7 +22,7 @@ import contextlib
 import logging
 import sys
 import weakref
-from collections.abc import Container, Coroutine, Generator, Iterable, Mapping
+from collections.abc import Container, Coroutine, Generator, Iterable, Mapping, Sequence
 from types import TracebackType
 from typing import Any, Final, Self
 
@@ -41,8 +41,8 @@ from pytikv.client.arguments import (
     refuse_unix_time,
 )
 from pytikv.client.missing_methods import HasNoSet
-from pytikv.client.pages import Pages, ScanSpec
-from pytikv.client.scans import AsyncScans
+from pytikv.client.pages import Pages, Pair, ScanSpec
+from pytikv.client.scans import AsyncScans, drain_all
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.backend.shared_state import SPARE
@@ -348,6 +348,14 @@ class AsyncTransaction(AsyncScans, HasNoSet):
 
     def _pages(self, spec: ScanSpec) -> Pages:
         return self._recorded(TransactionScan(self._lifecycle, self._wait, self._start_scan, spec))
+
+    async def _scan_all(self, specs: Sequence[ScanSpec]) -> list[list[Pair]]:
+        if not self._lifecycle.token:
+            await self._wait()
+        # This is one operation, so that all scans see the same writes.
+        with self._lifecycle:
+            scans = await self._reads().whole_scans(specs)
+            return await drain_all(self._backend.rt, [self._recorded(pages) for pages in scans])
 
     def _recorded(self, pages: Pages) -> Pages:
         """Return `pages`. The observed subclass wraps the scan, so that each page is recorded as a call."""

@@ -8,8 +8,8 @@ Tasks may share an asyncio transaction. Its calls then run one after another, ea
 transaction what it writes, so that no task overwrites the update of another (`client.txn.state.sharing`).
 
 A client may be passed instead of a transaction. A read then gets a new snapshot, and a write gets its own transaction
-with retries, which needs one timestamp less (decision 0019). Inside the block of a transaction, passing the client is
-refused (`client.txn.state.nesting`).
+with retries (`client.txn.one_line_calls`). Inside the block of a transaction, passing the client is refused
+(`client.txn.state.nesting`).
 
 The functions that take a table and the name of an operation also record the call for metrics, traces and logs (see
 `observe.tables`). While none of these is enabled, they only check a flag.
@@ -24,6 +24,7 @@ from typing import Any, Final, NamedTuple
 
 from pytikv.calls.iterators import take_all
 from pytikv.calls.outcome import counted, uncounted
+from pytikv.client.txn import one_line_calls
 from pytikv.client.txn.blocking.client import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import (
@@ -33,7 +34,6 @@ from pytikv.client.txn.for_tables.access import (
     has_writes,
     has_written,
     in_order,
-    in_own_snapshot,
     is_observed,
     note_source,
     record_call,
@@ -42,7 +42,6 @@ from pytikv.client.txn.for_tables.access import (
     unwrap,
 )
 from pytikv.client.txn.gc.visibility import LongRead
-from pytikv.client.txn.retries.loop import run_escalating
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.state.nesting import check_read, check_write
 from pytikv.client.txn.state.sharing.tracker import READS, Intent
@@ -180,11 +179,10 @@ def reading[T](table: DeclaredTable, operation: str, txn: object, work: Work[T],
         raise no_transaction(txn)
     db = core_of(txn)
     check_read(backend_of(db))
-    snapshot = db.snapshot(cache=False)
-    if is_observed(snapshot):
+    if telemetry_of(db) is not None:
         # A blocking client records the request for its timestamp as a call of its own.
         return reading(table, operation, _reader_of(txn), work, *args)
-    running = in_own_snapshot(snapshot, work, *args)
+    running = one_line_calls.read(db, work, *args)
     return runtime_of(txn).run(running) if isinstance(txn, TransactionClient) else running
 
 
@@ -221,7 +219,6 @@ def writing[T](
     db = core_of(txn)
     check_write(backend_of(db), needs.name, table.name)
     run = _runner(db, table, needs)
-    # The client detects contention by comparing the arguments of concurrent calls.
     subject = (table.name, needs.name, args[0] if needs.takes_key else None)
 
     def attempt(own: AsyncTransaction, *_: object) -> Coroutine[Any, Any, T]:
@@ -236,21 +233,20 @@ def writing[T](
 
 
 def _runner(db: AsyncTransactionClient, table: DeclaredTable, needs: WriteNeeds) -> Work[Any]:
-    """Return `db.run` with the isolation and the retries that a write needs."""
-    # The transaction begins within the call, so its start_ts already orders it after all calls that have returned.
-    options: dict[str, Any] = {"causal": True}
-    may_extend = needs.may_extend_expiry and table.expires is not None
-    if not needs.is_query and not may_extend:
-        # A write by key locks all that it relies on, so a check of its reads would only cost time. But no lock keeps a
-        # row from expiring.
-        options["isolation"] = "SI"
-
+    """Return `one_line_calls.write` with the isolation and the retries that a write needs."""
+    # A write by key locks all that it relies on, so a check of its reads would only cost time. But no lock keeps a row
+    # from expiring.
+    checks_reads = needs.is_query or (needs.may_extend_expiry and table.expires is not None)
     # A pessimistic query reads newer rows than its search saw. Only a serializable commit checks that both agree.
     has_many_rows = db.config.isolation == "serializable" if needs.is_query else needs.has_many_rows
     # The delete of a row with children asks for locks if it must be repeated.
-    if has_many_rows or needs.deletes:
-        return functools.partial(run_escalating, db, has_many_rows=has_many_rows, **options)
-    return functools.partial(db.run, **options)
+    return functools.partial(
+        one_line_calls.write,
+        db,
+        checks_reads=checks_reads,
+        may_ask_for_locks=needs.deletes,
+        has_many_rows=has_many_rows,
+    )
 
 
 async def _unless_taken[T](

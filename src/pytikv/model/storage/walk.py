@@ -16,11 +16,12 @@ from pytikv.client.arguments import check_count
 from pytikv.client.txn.batches.step_size import STEP_BYTES, StepTooLarge, check_step
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader, allow_free_moves, scan_all, was_committed
-from pytikv.client.txn.options import TxnIsolation
+from pytikv.client.txn.options import OWN_DEFAULTS, TxnIsolation
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, TransactionAborted, TransactionTooLarge, WriteConflict
 from pytikv.jobs.arguments import MAX_JOBS, check_executor, check_rate
+from pytikv.settings.client_config import MAX_ENTRY_BYTES
 
 BATCH: Final = 256
 _ATTEMPTS: Final = 20
@@ -147,7 +148,8 @@ class Steps:
         may_repeat: bool = True,
     ) -> None:
         self._commit = repeatable if may_repeat else exactly_once
-        self._causal = causal
+        # A step may rewrite any row that the client can write. A lower limit must not stop it at an existing row.
+        self._options = {"causal": causal, "max_entry_bytes": max(db.config.max_entry_bytes, MAX_ENTRY_BYTES)}
         self._small = small
         self._db = db
         self._batch = check_count("batch", batch, low=1, high=10_240)
@@ -166,7 +168,7 @@ class Steps:
             options = {"attempts": _ATTEMPTS, "pessimistic": True} if size == 1 else {"attempts": 2}
             try:
                 return await self._commit(
-                    self._db, self._attempt, work, size, causal=self._causal, isolation=isolation, **options
+                    self._db, self._attempt, work, size, isolation=isolation, **self._options, **options
                 )
             except StepTooLarge as error:
                 size = self._fitting = self._scaled(size, error.size_bytes)
@@ -209,7 +211,7 @@ async def repeatable[*Ts, T](
 ) -> T:
     """Like `db.run`, but also retry if the commit is undetermined. For work that can safely be repeated."""
     # A step locks what it relies on. A check of its scan would make it conflict with the traffic on its table.
-    options.setdefault("isolation", "SI")
+    options = {**OWN_DEFAULTS, "isolation": "SI", **options}
     return await until_determined(lambda: db.run(work, *args, **options))
 
 
@@ -217,6 +219,7 @@ async def exactly_once[*Ts, T](
     db: AsyncTransactionClient, work: Callable[[AsyncTransaction, *Ts], Awaitable[T]], *args: *Ts, **options: Any
 ) -> T:
     """Like `db.run`, but look up the outcome of an undetermined commit, and retry only if it was not applied."""
+    options = {**OWN_DEFAULTS, **options}
     committing: list[tuple[AsyncTransaction, T]] = []
 
     async def attempt(txn: AsyncTransaction) -> T:

@@ -158,7 +158,7 @@ class SerialProcess:
 
     async def _step(self, txn: AsyncTransaction, steps: list[HistoryStep]) -> None:
         kinds = (self._get, self._scan, self._lock, self._write, self._insert, self._delete_range, self._savepoint)
-        await self.rng.choices(kinds, (3, 4, 1.5, 5, 0.7, 0.7, 0.7))[0](txn, steps)
+        await self.rng.choices((*kinds, self._batch_scan), (3, 4, 1.5, 5, 0.7, 0.7, 0.7, 1))[0](txn, steps)
 
     async def _get(self, txn: AsyncTransaction, steps: list[HistoryStep]) -> None:
         keys = self.rng.sample(KEYS, self.rng.choice([1, 1, 3]))
@@ -180,6 +180,15 @@ class SerialProcess:
             if len(found) == stop:
                 break
         steps.append(Scan(start, end, reverse, keys_only, min(filter(None, (limit, stop)), default=None), found))
+
+    async def _batch_scan(self, txn: AsyncTransaction, steps: list[HistoryStep]) -> None:
+        rng = self.rng
+        bounds = [sorted(rng.sample([*KEYS, END], 2)) for _ in range(2)]
+        ranges = [(start, end) for start, end in bounds]
+        reverse, keys_only, limit = rng.random() < 0.5, rng.random() < 0.3, rng.choice([1, 2, 9])
+        parts = await txn.batch_scan(ranges, each_limit=limit, reverse=reverse, keys_only=keys_only)
+        for (start, end), found in zip(ranges, parts, strict=True):
+            steps.append(Scan(start, end, reverse, keys_only, limit, found))
 
     async def _lock(self, txn: AsyncTransaction, steps: list[HistoryStep]) -> None:
         keys, how = self.rng.sample(KEYS, self.rng.randint(1, 2)), self.rng.random()

@@ -110,6 +110,8 @@ CALLS = {
     "Transaction.lock_keys keys": lambda s, given: s.txn.lock_keys(given(s.keys)),
     "Transaction.batch_get_for_update keys": lambda s, given: s.txn.batch_get_for_update(given(s.keys)),
     "Snapshot.batch_get keys": lambda s, given: s.db.snapshot().batch_get(given(s.keys)),
+    "Transaction.batch_scan ranges": lambda s, given: s.txn.batch_scan(given(s.ranges), each_limit=1),
+    "Snapshot.batch_scan ranges": lambda s, given: s.db.snapshot().batch_scan(given(s.ranges), each_limit=1),
     "TransactionClient.split keys": lambda s, given: s.db.split(given(s.keys)),
     "TransactionClient.scatter region_ids": lambda s, given: refused(
         pytikv.ServerError, lambda: s.db.scatter(given([10**6]))

@@ -90,8 +90,8 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
         """Return a client with other options that shares the connections. None keeps an option.
 
         Further options: service_class, rpc_timeout, match_labels, request_source, resource_group, resource_group_tag,
-        batch_concurrency, sync, isolation, strict, disk_full. `service_class` is an alternative to `timeout`. Raises
-        ConfigError.
+        batch_concurrency, sync, isolation, causal, max_entry_bytes, max_txn_bytes, strict, disk_full. `service_class`
+        is an alternative to `timeout`. Raises ConfigError.
         """
         return type(self)(
             self._core.with_options(timeout=timeout, replica_read=replica_read, priority=priority, **options), self._rt
@@ -147,6 +147,25 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
         core = self._core.snapshot(ts, **options)
         self._rt.run(core._begin_alone())
         return Snapshot(core, self._rt)
+
+    def get(self, key: bytes) -> bytes | None:
+        """Return the newest value of `key`, or None if it does not exist. Each call reads a new snapshot.
+
+        Raises InvalidArgument inside the block of a transaction, whose writes it would miss.
+        """
+        return self._rt.run(self._core.get(key))
+
+    def put(self, key: bytes, value: bytes) -> None:
+        """Write a pair in a transaction of its own. Conflicts are retried, so the last write wins.
+
+        To write a value that depends on a read, use `run`. Raises TransactionTooLarge, CommitUndetermined, and
+        InvalidArgument inside the block of a transaction, whose rollback would not undo the write.
+        """
+        self._rt.run(self._core.put(key, value))
+
+    def delete(self, key: bytes) -> None:
+        """Delete a key in a transaction of its own. The key need not exist. Otherwise like `put`."""
+        self._rt.run(self._core.delete(key))
 
     def batch(self, *, max_items: int | None = None, max_bytes: int = MAX_BYTES, concurrency: int = 8) -> BatchWriter:
         """Return a batch writer for the records of tables (`pytikv.model.batch`). Use it in a `with` statement.

@@ -24,7 +24,7 @@ from pytikv.client.txn.factories import PLAIN
 from pytikv.client.txn.for_tables.parallel_reads import ParallelReads as ParallelReads
 from pytikv.client.txn.for_tables.parallel_reads import ReadsAhead as ReadsAhead
 from pytikv.client.txn.operations.reads import QueryView
-from pytikv.client.txn.options import ReadOptions, txn_options
+from pytikv.client.txn.options import OWN_DEFAULTS, ReadOptions, txn_options
 from pytikv.client.txn.retries.arguments import TakesFields as TakesFields
 from pytikv.client.txn.retries.arguments import check_keywords as check_keywords
 from pytikv.client.txn.retries.loop import run_retried
@@ -140,7 +140,7 @@ async def run_own[T](
     db: AsyncTransactionClient, work: Callable[[AsyncTransaction], Awaitable[T]], **given: object
 ) -> T:
     """Like `db.run`, for internal work that is safe to repeat. A retry of a surrounding block gives no warning."""
-    options = db._txn_options(False, given)
+    options = db._txn_options(False, {**OWN_DEFAULTS, **given})
     tries = db._factories.attempts(db._backend, None, is_own=True)
     return await db._run(work, (), tries, lambda: options)
 
@@ -230,13 +230,6 @@ async def read_ts(txn: Reader) -> int:
         return txn.start_ts
     reader = txn._reader or await txn._begin()
     return int(reader.start_ts)
-
-
-async def in_own_snapshot[T](snapshot: AsyncSnapshot, work: Callable[..., Awaitable[T]], *args: object) -> T:
-    """Await `work(snapshot, *args)` for a new snapshot that no other task uses, which fetches its timestamp cheaply."""
-    if has_one_timestamp(snapshot):
-        await snapshot._begin_alone()
-    return await work(snapshot, *args)
 
 
 def timestamp_from_pd(txn: Reader) -> tuple[int, float] | None:

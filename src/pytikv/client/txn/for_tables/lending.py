@@ -11,7 +11,7 @@ import contextlib
 import functools
 from collections.abc import Awaitable, Callable, Collection, Iterable
 from types import TracebackType
-from typing import Any, Final, cast
+from typing import Any, cast
 
 from pytikv.calls.iterators import UsedIterators
 from pytikv.client.txn.blocking.client import TransactionClient
@@ -28,7 +28,10 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import Outcome, TikvError, TransactionAborted
 from pytikv.types import Timestamp
 
-_OPTIONS: Final = TxnOptions(isolation="serializable")
+
+def _options_of(db: AsyncTransactionClient) -> TxnOptions:
+    """Return the options of a group's transaction: serializable, with the client's other defaults."""
+    return db._txn_options(False, {"isolation": "serializable"})
 
 
 class Borrower:
@@ -55,7 +58,8 @@ class Borrower:
     def run_alone(self) -> Any:
         """Leave the group, and continue like `db.run` in transactions that this call does not share."""
         self.prepare_attempt()
-        return self._db._run(self._fn, self._args, self.attempts, lambda: _OPTIONS)
+        options = _options_of(core_of(self._db))
+        return self._db._run(self._fn, self._args, self.attempts, lambda: options)
 
 
 class Lender(AsyncTransaction):
@@ -219,7 +223,7 @@ async def run_shared(
 
     def options() -> TxnOptions:
         before_attempt()
-        return _OPTIONS
+        return _options_of(db)
 
     # This is not recorded as a run, because the calls of a group that gives up go on alone.
     tries = Attempts(db._backend, attempts)

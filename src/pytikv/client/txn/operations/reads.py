@@ -152,13 +152,21 @@ class TransactionReads:
 
     async def scan(self, spec: ScanSpec) -> Pages:
         """Return a scan that sees the writes made so far."""
-        reader, buffer, log = await self._scan_reader(), self._writes.buffer, self._writes.log
+        return self._scan(await self._scan_reader(), spec, is_iterated=True)
+
+    async def whole_scans(self, specs: Sequence[ScanSpec]) -> list[Pages]:
+        """Like `scan`, for scans at one timestamp whose caller uses all their pairs."""
+        reader = await self._scan_reader()
+        return [self._scan(reader, spec, is_iterated=False) for spec in specs]
+
+    def _scan(self, reader: engine.SnapshotReader, spec: ScanSpec, *, is_iterated: bool) -> Pages:
+        buffer, log = self._writes.buffer, self._writes.log
         if self._writes.tracker is not None:
             self._writes.tracker.read_range(spec.start, spec.end, self._writes.tracker.moment())
         pages = _merged_scan(reader, buffer, spec) if len(buffer) else engine.SnapshotScan(reader, spec)
         if log is None:
             return pages
-        return LoggedScan(pages, spec, FrozenWrites(buffer.freeze()), log.direct, is_iterated=True)
+        return LoggedScan(pages, spec, FrozenWrites(buffer.freeze()), log.direct, is_iterated=is_iterated)
 
     # --- the transaction as it was when a query began -----------------------------------------------------------------
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import weakref
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from typing import Any, Final, Protocol
 
 from pytikv.client.txn.backend.interface import TxnBackend
@@ -74,7 +74,7 @@ class Runner(Protocol):
 
     def _run[T](
         self, fn: Callable[..., Awaitable[T]], args: tuple[Any, ...], tries: Attempts, options: Callable[[], TxnOptions]
-    ) -> Awaitable[T]: ...
+    ) -> Coroutine[Any, Any, T]: ...
 
 
 def ask_for_locks(txn: AsyncTransaction) -> None:

@@ -253,7 +253,8 @@ class WriteBuffer:
         if size > self._max_entry_bytes:
             raise TransactionTooLarge(
                 f"key {format_key(key)} and its value have {size} bytes, "
-                f"more than the option max_entry_bytes={self._max_entry_bytes}; nothing was written"
+                f"more than the option max_entry_bytes={self._max_entry_bytes}; nothing was written. Store the value "
+                "in chunks, as the guide 'Store large values' shows, or raise the option in connect, begin or run"
             )
         if self.byte_count + size > self._max_bytes:
             old = self.written(key)

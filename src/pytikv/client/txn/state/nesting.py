@@ -285,7 +285,7 @@ def _repeated_conflict(key: bytes) -> WriteConflict:
 
 
 # --- open blocks ------------------------------------------------------------------------------------------------------
-# Detects a table call that gets the client instead of the transaction, inside that transaction's block.
+# Detects a call that uses the client instead of the transaction, inside that transaction's block.
 #
 # Such a call is not part of the transaction, which is nearly always a mistake.
 #
@@ -305,17 +305,22 @@ def _guarded(backend: TxnBackend) -> list[Member]:
 def check_read(backend: TxnBackend, kind: str = "table") -> None:
     """Report a read of a table or counter that was given the client inside a transaction of that client."""
     if current_block() and _guarded(backend):
-        _report_read(backend, kind)
+        _report_read(backend, f"a {kind}'s read was given the client", "pass the transaction")
 
 
-def _report_read(backend: TxnBackend, kind: str) -> None:
-    slip = f"a {kind}'s read was given the client"
+def check_key_read(backend: TxnBackend) -> None:
+    """Like `check_read`, for the client's own `get`."""
+    if current_block() and _guarded(backend):
+        _report_read(backend, "get was called on the client", "use the transaction's get")
+
+
+def _report_read(backend: TxnBackend, slip: str, remedy: str) -> None:
     if _is_inside_block(backend):
         error = InvalidArgument(
             f"{slip} inside a transaction, so it would miss the transaction's writes, and the commit would not check "
-            "it: pass the transaction, or db.snapshot() to read outside it. With strict=False, this is a warning"
+            f"it: {remedy}, or db.snapshot() to read outside it. With strict=False, this is a warning"
         )
-        text = f"{slip} inside a transaction, so it {_UNSEEN}: pass the transaction, or db.snapshot()"
+        text = f"{slip} inside a transaction, so it {_UNSEEN}: {remedy}, or db.snapshot()"
         report(Hazard.READ_BESIDE_TRANSACTION, error, strict=backend.config.strict, text=text)
     else:
         _report_task(Hazard.READ_BESIDE_TRANSACTION, backend, slip, f"it {_UNSEEN}", "db.snapshot()")
@@ -324,15 +329,21 @@ def _report_read(backend: TxnBackend, kind: str) -> None:
 def check_write(backend: TxnBackend, operation: str, name: str, kind: str = "table") -> None:
     """Like `check_read`, for an operation that writes."""
     if current_block() and _guarded(backend):
-        _report_write(backend, f"{operation} of {kind} {name!r}")
+        slip = f"{operation} of {kind} {name!r} was given the client"
+        _report_write(backend, slip, "pass the transaction to a call that takes one")
 
 
-def _report_write(backend: TxnBackend, call: str) -> None:
-    slip = f"{call} was given the client"
+def check_key_write(backend: TxnBackend, method: str) -> None:
+    """Like `check_write`, for the client's own `put` and `delete`."""
+    if current_block() and _guarded(backend):
+        _report_write(backend, f"{method} was called on the client", f"use the transaction's {method}")
+
+
+def _report_write(backend: TxnBackend, slip: str, remedy: str) -> None:
     if _is_inside_block(backend):
         error = InvalidArgument(
-            f"{slip} inside a transaction, so a rollback would not undo it. Nothing was written: pass the transaction "
-            "to a call that takes one, or write after the block. With strict=False, this is a warning"
+            f"{slip} inside a transaction, so a rollback would not undo it. Nothing was written: {remedy}, "
+            "or write after the block. With strict=False, this is a warning"
         )
         text = f"{slip} inside a transaction, so a rollback will not undo it: {_REMEDY}"
         report(Hazard.WRITE_BESIDE_TRANSACTION, error, strict=backend.config.strict, text=text)

@@ -1,0 +1,55 @@
+"""One-line calls: reads and writes that get no transaction, such as `db.put(key, value)` and `users.get(db, 7)`.
+
+A read takes a new snapshot. A write runs in a transaction of its own, with retries, and needs one timestamp less than
+`run` (decision 0019). The callers refuse such a call inside the block of a transaction (`state.nesting`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, Final, Protocol
+
+from pytikv.client.txn.retries.loop import Runner, run_escalating
+from pytikv.client.txn.snapshot import AsyncSnapshot
+
+# The transaction begins within the call, so its start_ts already orders it after all calls that have returned.
+_CHECKED: Final = {"causal": True}
+_UNCHECKED: Final = {**_CHECKED, "isolation": "SI"}
+
+
+class Snapshots(Protocol):
+    """What a read needs of the transaction client, which imports this module."""
+
+    def snapshot(self, *, cache: bool) -> AsyncSnapshot: ...
+
+
+def read[T](db: Snapshots, work: Callable[..., Awaitable[T]], *args: object) -> Coroutine[Any, Any, T]:
+    """Await `work(snapshot, *args)` with a new snapshot."""
+    # Nobody reads this snapshot again, and a cache would grow with the rows of a query.
+    return _read(db.snapshot(cache=False), work, args)
+
+
+async def _read[T](snapshot: AsyncSnapshot, work: Callable[..., Awaitable[T]], args: tuple[object, ...]) -> T:
+    await snapshot._begin_alone()
+    return await work(snapshot, *args)
+
+
+async def write[T](
+    db: Runner,
+    work: Callable[..., Awaitable[T]],
+    *subject: object,
+    checks_reads: bool = False,
+    may_ask_for_locks: bool = False,
+    has_many_rows: bool = False,
+) -> T:
+    """Commit `work(txn, *subject)`, and retry it after a conflict.
+
+    `subject` names what the call writes: the client detects contention by comparing the subjects of concurrent calls.
+    With `checks_reads`, the transaction has the client's isolation, and otherwise SI. With `may_ask_for_locks` or
+    `has_many_rows`, a retry may be pessimistic (`run_escalating`).
+    """
+    given = _CHECKED if checks_reads else _UNCHECKED
+    if may_ask_for_locks or has_many_rows:
+        return await run_escalating(db, work, *subject, has_many_rows=has_many_rows, **given)
+    options = db._txn_options(False, given)
+    return await db._run(work, subject, db._attempts(None), lambda: options)
