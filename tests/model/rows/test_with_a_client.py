@@ -9,10 +9,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import pytikv
+from pytikv.client.txn import one_line_calls
 from pytikv.model import RowExists, Table, UniqueViolation
 from pytikv.model.batch import multi_get
 from pytikv.model.patterns import Counter, Lease
-from pytikv.model.storage import dispatch
 
 
 @dataclasses.dataclass
@@ -114,14 +114,19 @@ def test_each_write_gets_its_isolation_and_retries(db, monkeypatch, write, subje
     tickets, runs = Table("ticket", Ticket, key="id", expires="until"), []
     tickets.put(db, Ticket(0))
 
-    def noting(run):
-        def noted(db, attempt, *args, **options):
-            runs.append((args[1:], options.get("isolation"), options.get("has_many_rows")))
-            return run(db, attempt, *args, **options)
+    client, escalations = pytikv.AsyncTransactionClient, []
+    run, run_escalating = client._run, one_line_calls.run_escalating
 
-        return noted
+    def noting_run(db, attempt, args, tries, options):
+        runs.append((args[1:], options().isolation, options().causal))
+        return run(db, attempt, args, tries, options)
 
-    monkeypatch.setattr(pytikv.AsyncTransactionClient, "run", noting(pytikv.AsyncTransactionClient.run))
-    monkeypatch.setattr(dispatch, "run_escalating", noting(dispatch.run_escalating))
+    def noting_escalation(*args, **options):
+        escalations.append(options["has_many_rows"])
+        return run_escalating(*args, **options)
+
+    monkeypatch.setattr(client, "_run", noting_run)
+    monkeypatch.setattr(one_line_calls, "run_escalating", noting_escalation)
     write(tickets, db)
-    assert runs == [(subject, isolation, has_many_rows)]
+    assert runs == [(subject, isolation or "serializable", True)]
+    assert escalations == ([] if has_many_rows is None else [has_many_rows])

@@ -148,8 +148,7 @@ class Steps:
         may_repeat: bool = True,
     ) -> None:
         self._commit = repeatable if may_repeat else exactly_once
-        # A step may rewrite any row that the client can write. A lower limit must not stop it at an existing row.
-        self._options = {"causal": causal, "max_entry_bytes": max(db.config.max_entry_bytes, MAX_ENTRY_BYTES)}
+        self._causal = causal
         self._small = small
         self._db = db
         self._batch = check_count("batch", batch, low=1, high=10_240)
@@ -164,12 +163,13 @@ class Steps:
     ) -> T:
         """Commit `work(txn, size)`, which processes up to `size` rows and may be retried. `most` caps the size."""
         size = min(self._fitting, self._batch, most or self._batch)
+        # A step may rewrite any row that the client can write. A lower limit must not stop it at an existing row.
+        max_entry_bytes = max(self._db.config.max_entry_bytes, MAX_ENTRY_BYTES)
+        common = {"causal": self._causal, "isolation": isolation, "max_entry_bytes": max_entry_bytes}
         while True:
             options = {"attempts": _ATTEMPTS, "pessimistic": True} if size == 1 else {"attempts": 2}
             try:
-                return await self._commit(
-                    self._db, self._attempt, work, size, isolation=isolation, **self._options, **options
-                )
+                return await self._commit(self._db, self._attempt, work, size, **common, **options)
             except StepTooLarge as error:
                 size = self._fitting = self._scaled(size, error.size_bytes)
             except TransactionTooLarge:
