@@ -172,8 +172,8 @@ class Select[T](Subquery):
     def allow_sort(self, max_rows: int = 10_000) -> Self:
         """Allow sorting in memory if no key or index gives the order.
 
-        If more than `max_rows` rows match, the query raises RowError, whatever its limit is. With a limit, only the
-        first rows of the order are kept in memory.
+        With a limit, the sort keeps only the first `offset + limit` rows, so any number of rows may match. It still
+        reads them all. If it would have to keep more than `max_rows` rows, the query raises RowError.
         """
         return self._with(self._query._replace(max_sorted=check_count("max_rows", max_rows)))
 

@@ -55,7 +55,7 @@ MISTAKES = [
     (lambda t, db: t.select(same).count(db), RowError, r"only filter .* allow_scan\(\)"),
     (lambda t, db: t.select(shelf=0).order_by("note").all(db), RowError, r"Index\('shelf', 'note'\).*allow_sort"),
     (lambda t, db: t.select(t.c.stock > 0).first(db), RowError, r"needs an order .* order_by\('stock'\)"),
-    (lambda t, db: t.select().order_by("note").allow_sort(5).first(db), RowError, "more than 5 rows to sort"),
+    (lambda t, db: t.select().order_by("note").allow_sort(5).all(db), RowError, "more than 5 rows to sort"),
     (lambda t, db: t.select(id=9).one(db), RowMissing, r"no row for item.select\(c.id == 9\)"),
     (lambda t, db: t.select(shelf=0).one(db), RowError, "more than one row"),
     (lambda t, db: t.select().page(db), InvalidArgument, r"call limit\(rows\) first"),

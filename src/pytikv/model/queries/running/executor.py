@@ -62,6 +62,8 @@ class RowPages[R]:
         after: The position of the last row of an earlier page; see `take`. The offset is then not applied again.
         reads_all: Whether the caller will take all rows of the query.
         reads: The `Reads` of an outer query, if this query is a part of it.
+        needs_at_least: For a query without a limit, the number of rows after which the caller usually stops. If a sort
+            can keep that many, it drops the rows beyond its maximum instead of raising; see `is_cut_short`.
     """
 
     # The initial values are in the class, because every query makes such an object.
@@ -84,6 +86,7 @@ class RowPages[R]:
         after: bytes | None = None,
         reads_all: bool = False,
         reads: Reads | None = None,
+        needs_at_least: int | None = None,
     ) -> None:
         if query.order:
             check_order(txn, rows, query.order)
@@ -97,6 +100,7 @@ class RowPages[R]:
         self._left = query.limit
         self._to_skip = query.offset if after is None else 0
         self._reads_all = reads_all
+        self._needs_at_least = needs_at_least
         self._reads = reads
         self._errors = RowErrors()
 
@@ -128,6 +132,11 @@ class RowPages[R]:
     def is_done(self) -> bool:
         """Whether the query has begun, and it is known without a request that no row is left."""
         return self._step is not None and (self._left == 0 or (not self._errors.by_key and self._step.is_done))
+
+    @property
+    def is_cut_short(self) -> bool:
+        """Whether a sort has dropped matching rows, because they come after all those that it had to keep."""
+        return isinstance(self._step, Sort) and self._step.has_dropped_rows
 
     async def next_page(self) -> Sequence[object]:
         """Return the next rows. There are none only at the end. Raises SchemaError if the index is not built."""
@@ -374,7 +383,11 @@ class RowPages[R]:
         wanted = None if self._left is None else self._to_skip + self._left
 
         if plan.sort is not None and (tree is None or tree.order is None):
-            sorting = Sorting(plan.sort, query.fields, after, wanted, plan.max_sorted, query.reverse)
+            most, needed = plan.max_sorted, self._needs_at_least or query.limit
+            # The rows that a caller asks for beyond these, as `take` does, must not make the sort refuse.
+            if most is not None and needed is not None and self._to_skip + needed <= most:
+                wanted, most = most if wanted is None else wanted, None
+            sorting = Sorting(plan.sort, query.fields, after, wanted, most, query.reverse)
             found = self._finder(sorting.fields_needed(rows.records), Demand(), None)
             self._step = Sort(found, rows.records, sorting)
             return self._step

@@ -80,7 +80,7 @@ class Sorting(NamedTuple):
     wanted: int | None
     """How many of the first rows are needed, or None for all."""
     max_rows: int | None = None
-    """The most input rows. Beyond this number, the sort raises RowError."""
+    """The most rows to keep. If more of them are wanted and found, the sort raises RowError."""
     reverse: bool = False
     """Whether the highest rank comes first."""
 
@@ -110,10 +110,10 @@ class Sort:
         self._records = records
         self._sorting = sorting
         self._given = sorting.fields_needed(records)
-        self._seen = 0
         self._classes: collections.defaultdict[str, set[type]] = collections.defaultdict(set)
         """The classes of the values so far, for each field of the order that has no declared type."""
         self._kept: list[RankedRow] = []
+        self.has_dropped_rows = False
         self.is_done = False
 
     def estimate(self) -> Estimate:
@@ -137,23 +137,24 @@ class Sort:
 
     def _add(self, page: RowBatch) -> None:
         order, _, after, wanted, most, reverse = self._sorting
-        self._seen += len(page.rows)
-        if most is not None and self._seen > most:
-            raise self._records.error(
-                f"has more than {most} rows to sort for this query: add a condition, declare an index with its "
-                "order, or raise max_rows of allow_sort"
-            )
         keys = page.encoded_keys()
         ranks = map(b"".join, zip(*[self._column(part, page.rows) for part in order], keys, strict=True))
         held = self._part_to_hold(page)
         rows = map(RankedRow, ranks, keys, held.pairs, held.rows)
         follows = operator.lt if reverse else operator.gt
         self._kept += [row for row in rows if after is None or follows(row.rank, after)]
+        if most is not None and len(self._kept) > most and (wanted is None or wanted > most):
+            raise self._records.error(
+                f"has more than {most} rows to sort for this query: add a condition or a lower limit, declare an index "
+                "with its order, or raise max_rows of allow_sort"
+            )
         if wanted is not None and len(self._kept) > 2 * wanted:
             self._kept = self._best()
 
     def _best(self) -> list[RankedRow]:
-        return sorted(self._kept, key=_rank, reverse=self._sorting.reverse)[: self._sorting.wanted]
+        best = sorted(self._kept, key=_rank, reverse=self._sorting.reverse)[: self._sorting.wanted]
+        self.has_dropped_rows |= len(best) < len(self._kept)
+        return best
 
     def _column(self, part: Part, rows: Sequence[object]) -> list[bytes]:
         read = reader_of_fields(self._records, self._given)

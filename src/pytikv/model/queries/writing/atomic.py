@@ -122,12 +122,20 @@ class AtomicChange[R]:
         # A row may no longer match in its newest version. The search then needs rows beyond the limit to replace it.
         rechecks_newer_rows = txn.is_pessimistic or reads_newest(txn)
         search = query._replace(limit=None) if rechecks_newer_rows and query.limit else query
-        pages = RowPages(txn, self._rows, plan, search, reads_all=search.limit == query.limit)
+        pages = RowPages(
+            txn, self._rows, plan, search, reads_all=search.limit == query.limit, needs_at_least=query.limit
+        )
         first = await noted(pages, pages.next_keys())
         # The search runs before this, because it renews the catalog lease together with its own requests.
         self._rows = await self._rows.on(txn)
         recheck = Recheck(self._rows, pages.plan, query, txn, pages.results)
-        return await self._accepted(txn, recheck, first, lambda: noted(pages, pages.next_keys()))
+        chosen = await self._accepted(txn, recheck, first, lambda: noted(pages, pages.next_keys()))
+        if rechecks_newer_rows and len(chosen) != query.limit and pages.is_cut_short:
+            raise WriteConflict(
+                f"the query has changed no row of table {self._rows.schema.name!r}, because other transactions have "
+                "changed too many of the rows that it has sorted: run the transaction again"
+            )
+        return chosen
 
     async def _recheck_subqueries(self, txn: AsyncTransaction, keys: Sequence[bytes]) -> None:
         """Raise WriteConflict unless the locked rows with `keys` still match after the subqueries are read again."""
