@@ -53,7 +53,6 @@ _REFUSALS = (RowError, RowExists, UniqueViolation)
 _SAVEPOINT = Call("savepoint", Database.begin_savepoint)
 _RELEASE = Call("release savepoint", Database.release_savepoint)
 _ROLLBACK = Call("rollback to savepoint", Database.roll_back_savepoint)
-_DISCARDED = Call("(a step of an attempt whose outcome no caller got)", lambda _: None)
 
 
 class Runtime(Protocol):
@@ -64,22 +63,6 @@ class Runtime(Protocol):
 class _Savepoint(NamedTuple):
     steps: list[Call | _Savepoint]
     is_undone: bool
-
-
-class _GroupedAttempt(NamedTuple):
-    """One complete run of a function of `GroupCommit`, and the positions of its steps in the transaction's event."""
-
-    activity: Activity
-    txn: Any
-    positions: range
-
-    def has_unchecked_ids(self) -> bool:
-        return hasattr(self.txn, "_lender") and self.txn.has_assumed_free_keys and not self.txn._is_kept
-
-    def discard(self) -> None:
-        """Replace the steps, so that those of the group's other calls keep their positions."""
-        for position in self.positions:
-            self.activity.event.steps[position] = (_DISCARDED, None)
 
 
 class _OwnError(Exception):
@@ -585,23 +568,14 @@ class Client:
         self, group: GroupCommit, block: _Savepoint, activity_of: Callable[[Any], Activity]
     ) -> None:
         attempts: list[Activity] = []
-        latest: _GroupedAttempt | None = None
-
-        def discard_if_unchecked() -> None:
-            """Remove an attempt whose outcome the caller did not get, if no commit has checked its new ids."""
-            if latest is not None and latest.has_unchecked_ids():
-                latest.discard()
-                if attempts and attempts[-1] is latest.activity:
-                    attempts.pop()
+        latest: Activity | None = None
 
         async def attempt(txn: AsyncTransaction) -> None:
             nonlocal latest
-            discard_if_unchecked()
-            latest = None
             if attempts:
                 attempts[-1].is_not_applied = True
-            activity = activity_of(getattr(txn, "_lender", txn))
-            activity.event.assumes_free_ids = hasattr(txn, "_lender")
+            lender = getattr(txn, "_lender", txn)
+            latest = activity = activity_of(lender)
             steps = activity.event.steps
             first = len(steps)
             steps.append((_SAVEPOINT, None))
@@ -610,8 +584,10 @@ class Client:
             except errors.TikvError:
                 del steps[first:]
                 raise
+            finally:
+                if getattr(lender, "assumed_free", None) and activity.event.certain_steps is None:
+                    activity.event.certain_steps = first
             steps.append((_ROLLBACK if block.is_undone else _RELEASE, None))
-            latest = _GroupedAttempt(activity, txn, range(first, len(steps)))
             if block.is_undone:
                 raise _OwnError
             attempts.append(activity)
@@ -621,10 +597,7 @@ class Client:
                 await group.run(attempt)
             except _OwnError:
                 # The caller has got the error, so all answers that led to it must be right.
-                latest.activity.event.assumes_free_ids = False
-                raise
-            except BaseException:
-                discard_if_unchecked()
+                latest.event.certain_steps = None
                 raise
             self.counts["grouped calls"] += 1
 

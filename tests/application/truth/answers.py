@@ -21,7 +21,6 @@ class Call:
     """Makes a further call from the answer, such as that for the next page."""
     lacks: tuple[str, ...] = ()
     """Permissions such as "allow_scan" that the planner may demand instead of answering."""
-    takes_new_ids: bool = False
 
 
 class Refused(Exception):

@@ -37,15 +37,14 @@ class Event:
     """For a job that has finished: takes all states of the window, and returns the rows that it has wrongly left."""
     rules: Rules | None = None
     """The rules while it ran, if migrations change them."""
-    assumes_free_ids: bool = False
-    """Whether only its commit finds out that a new id is taken, as in a `GroupCommit`."""
+    certain_steps: int | None = None
+    """In a `GroupCommit`, the number of steps before the first function that has assumed a key to be free."""
 
     def certain_part(self) -> Event:
         """Return the event without the answers that only a successful commit would have confirmed."""
-        if not self.assumes_free_ids or self.is_acknowledged:
+        if self.certain_steps is None or self.is_acknowledged:
             return self
-        steps = itertools.takewhile(lambda step: not step[0].takes_new_ids, self.steps)
-        return dataclasses.replace(self, steps=list(steps))
+        return dataclasses.replace(self, steps=self.steps[: self.certain_steps])
 
     def lines(self, steps: int | None = None) -> Iterator[str]:
         end = f"commit_ts {self.commit_ts}" if self.commit_ts else "no commit"

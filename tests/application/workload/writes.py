@@ -192,8 +192,8 @@ def store_with_new_ids(draw: Draw, table: Table) -> Call:
 
     method = draw.choice(["put", "insert"])
     if len(rows) == 1:
-        return Call(f"as_list({_store(table, method, rows[0]).source})", expect, takes_new_ids=True)
-    return Call(_store_many(table, method, rows).source, expect, takes_new_ids=True)
+        return Call(f"as_list({_store(table, method, rows[0]).source})", expect)
+    return Call(_store_many(table, method, rows).source, expect)
 
 
 def _found(db: Database, table: Table, keys: list[Key]) -> list[Row]:

@@ -7,7 +7,7 @@ except for locks of a pessimistic one.
 from __future__ import annotations
 
 import copy
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from pytikv.client.txn.for_tables.access import (
@@ -226,11 +226,9 @@ class WritePipeline:
         if write.options.may_assume_new and await _may_skip_read(pending.txn, write, keys):
             write.is_assumed_new = True
             pending.assume_missing(write, keys)
-        elif isinstance(pending.txn, SharedTransaction) and _are_only_new_ids(write, keys, pending):
-            # The read would delay a whole group commit. If an id is taken, the commit fails and the call runs alone.
-            pending.txn.assume_free(keys)
-            pending.assume_missing(write, keys)
         else:
+            if isinstance(pending.txn, SharedTransaction):
+                _assume_free_in_group(pending.txn, write, keys, pending)
             await pending.fetch(write, keys)
             write.find_old_rows()
         replaces = write.kind in (PUT, INSERT)
@@ -317,12 +315,20 @@ async def _may_skip_read(txn: AsyncTransaction, write: Write[Any], keys: Iterabl
     return row.new.has_new_id or await fits_one_request(txn, row.new.puts)
 
 
-def _are_only_new_ids(write: Write[Any], keys: Iterable[bytes], pending: Pending) -> bool:
-    """Return True if `write` is the first of its call, and would read `keys` only to see that its new ids are free."""
-    if pending.decided or write.seen or not all(row.new and row.new.has_new_id for row in write.rows):
-        return False
-    row_keys = {row.row_key for row in write.rows}
-    return all(key in row_keys and not has_written(pending.txn, key) for key in keys)
+def _assume_free_in_group(txn: SharedTransaction, write: Write[Any], keys: Sequence[bytes], pending: Pending) -> None:
+    """Let new rows in a group commit assume that their `keys` and unique values are free, if that saves a request.
+
+    The whole group would wait for that request. Only the first write of a call can skip it.
+    """
+    if not txn.may_assume_free or pending.decided or write.seen:
+        return
+    if write.kind != INSERT and not all(row.new and row.new.has_new_id for row in write.rows):
+        return
+    written = {key for _, new in write.written() for key in new.puts}
+    unknown = [key for key in (*keys, *write.keys_ahead()) if needs_request(txn, (key,))]
+    if unknown and written.issuperset(unknown):
+        txn.assume_free(unknown)
+        pending.assume_missing(write, unknown)
 
 
 def _decode_records[R](write: Write[R], rules: Iterable[WriteHook]) -> None:

@@ -130,3 +130,49 @@ async def test_a_busy_row_that_the_calls_only_read_halves_their_group_once(sim):
     sales, rival, groups = GroupCommit(await sim.connect()), await sim.connect(), Counter()
     await in_order(sim, *(sales.run(buy) for _ in range(17)))
     assert list(groups.values()) == [1, 16, 8, 8, 8]
+
+
+@pytest.mark.parametrize("calls", [16, 100])
+@in_simulation
+async def test_a_group_that_loses_its_numbers_to_another_client_keeps_its_size(sim, calls):
+    async def append(txn):
+        number = await add_one(txn)
+        await txn.put(b"entry %03d" % number, b"event")
+        return number
+
+    async def append_beside_rival(txn):
+        groups[txn.start_ts] += 1
+        if len(groups) in (2, 3, 4) and groups[txn.start_ts] == 1:
+            with as_rival():
+                await rival.run(append)
+        return await append(txn)
+
+    log, rival, groups = GroupCommit(await sim.connect()), await sim.connect(), Counter()
+    numbers = await sim.rt.gather(*(log.run(append_beside_rival) for _ in range(1 + calls)))
+    assert sorted(numbers) == [0, *range(4, 4 + calls)]
+    assert list(groups.values()) == [1, calls, calls, calls, calls]
+
+
+@in_simulation
+async def test_a_call_that_always_conflicts_does_not_starve_its_group_on_a_busy_row(sim):
+    async def report(txn):
+        # Each attempt conflicts on a new key. The busy row changes too, unless the group has locked it.
+        key = b"busy %d" % txn.start_ts
+        await txn.put(key, b"1")
+        with as_rival():
+            await rival.run(add_one, key)
+        return await add_one(txn)
+
+    async def keep_writing():
+        while not ends:
+            await rival.run(add_one)
+
+    async def sell():
+        calls = [sales.run(add_one) for _ in range(8)]
+        calls.insert(4, ending_of(sales.run(report), 1.0))
+        ends.extend(await in_order(sim, *calls))
+
+    sales, rival, ends = GroupCommit(await sim.connect()), await sim.connect(), []
+    await sim.rt.gather(sell(), keep_writing())
+    assert isinstance(ends.pop(4), errors.TikvError)
+    assert len(set(ends)) == 8

@@ -16,7 +16,7 @@ from typing import Any, cast
 from pytikv.calls.iterators import UsedIterators
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import core_of
+from pytikv.client.txn.for_tables.access import core_of, note_presence, read_unchecked
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.retries.attempts import Attempts
 from pytikv.client.txn.retries.loop import run_retried
@@ -25,7 +25,7 @@ from pytikv.client.txn.state.lifecycle import FAILED, OPEN, Lifecycle, State
 from pytikv.client.txn.state.nesting import runner_of
 from pytikv.client.txn.state.task_order import wait_for_token
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import Outcome, TikvError, TransactionAborted
+from pytikv.errors import KeyExists, Outcome, TikvError, TransactionAborted
 from pytikv.types import Timestamp
 
 
@@ -64,6 +64,14 @@ class Borrower:
 
 class Lender(AsyncTransaction):
     """The transaction of a group. Its `with` block does not end it: the last user calls `commit` or `discard`."""
+
+    may_assume_free = True
+    """Whether inserts into tables may skip their reads; see `SharedTransaction.assume_free`."""
+
+    @functools.cached_property
+    def assumed_free(self) -> set[bytes]:
+        """The keys that the functions have inserted without a read, even if they have undone the insert since."""
+        return set()
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
@@ -104,6 +112,17 @@ class Lender(AsyncTransaction):
         """Return the keys that the commit requires to be new."""
         return [key for key, flags in self._buffer.flagged() if flags & MUST_NOT_EXIST]
 
+    async def check_undone_inserts(self) -> None:
+        """Read the keys in `assumed_free` that the commit would not check. Raises KeyExists if one is stored.
+
+        The result or error of a function depends on such a key, although its insert was undone.
+        """
+        undone = sorted(key for key in self.assumed_free if not self._buffer.flags(key) & MUST_NOT_EXIST)
+        if undone and (taken := await read_unchecked(self, undone)):
+            raise KeyExists("a function of a group commit has inserted a key that exists", key=min(taken))
+        for key in undone:
+            note_presence(self, key, exists=False)
+
     def discard(self) -> None:
         """End the transaction if it is open. The locks of a retry are released in the background."""
         self._end_unsent()
@@ -128,7 +147,6 @@ class SharedTransaction(AsyncTransaction):
         self._buffer = self._writes.buffer = lender._buffer
         self._writes.log, self._writes.retry = lender._writes.log, lender._writes.retry
         self._made_reads = lender._reads().shared_with(self._writes)
-        self._assumed_free: list[bytes] = []
         self._lifecycle.state = OPEN
         self._enter_block(runner_of(self._backend.rt))
         borrower.recall_inner(self)
@@ -178,18 +196,14 @@ class SharedTransaction(AsyncTransaction):
         """Return True if a transaction inside the function has written something."""
         return self._writes.nest is not None and self._writes.nest.applied > 0
 
-    def assume_free(self, keys: Iterable[bytes]) -> None:
-        """Record that the function inserts these keys without a read, and leaves their check to the commit."""
-        self._assumed_free += keys
-
     @property
-    def has_assumed_free_keys(self) -> bool:
-        """Whether the function's reads may have missed a stored row, because an unchecked insert was hiding it."""
-        return bool(self._assumed_free)
+    def may_assume_free(self) -> bool:
+        """Whether an insert into a table may skip its read."""
+        return self._lender.may_assume_free
 
-    def has_undone_assumption(self) -> bool:
-        """Return True if the function has rolled back an insert of `assume_free`, so that no commit checks its key."""
-        return any(not self.is_open or not self._buffer.flags(key) & MUST_NOT_EXIST for key in self._assumed_free)
+    def assume_free(self, keys: Iterable[bytes]) -> None:
+        """Record that the function inserts `keys` without a read. If one exists, the whole group runs again."""
+        self._lender.assumed_free.update(keys)
 
     async def commit(self) -> None:
         """Raise TransactionAborted, because the writes of the other functions are in the same transaction."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import contextvars
 import logging
@@ -22,7 +23,9 @@ from pytikv.client.txn.for_tables.access import (
     check_keywords,
     core_of,
     own_store,
+    read_ahead,
     runtime_of,
+    snapshot_at,
     was_committed,
 )
 from pytikv.client.txn.for_tables.lending import Borrower, Lender, SharedTransaction, run_shared
@@ -239,7 +242,6 @@ class Call:
         self.member = Member(now, math.inf if deadline is None else deadline, limits.calls, context)
         self._result: Any = None
         self._error: Exception | None = None
-        self._has_unchecked_error = False
 
     def run_alone(self) -> Any:
         """Run the function in its own transaction, as `db.run` does."""
@@ -292,11 +294,7 @@ class Call:
         error = self._error
         self.member.has_failed = error is not None
         needs_retry = error is not None and (may_retry(error, None) or isinstance(error, TransactionTooLarge))
-        # An insert assumes that its key is free, which hides any stored row. The commit checks that only if the insert
-        # is not undone.
-        self._has_unchecked_error = error is not None and txn.has_assumed_free_keys
-        has_unchecked_result = error is None and txn.has_undone_assumption()
-        must_leave = needs_retry or txn.wants_own_commit or has_unchecked_result
+        must_leave = needs_retry or txn.wants_own_commit
         queue.finish(self.member, self._backend.rt.now(), stays=not must_leave)
 
     def _committed_result(self) -> Any:
@@ -323,9 +321,6 @@ class Call:
             assert member.group is not None
             cause = member.group.lost_commit or quote_error(ClientClosed("the client was closed"))
             raise containing(CommitUndetermined(f"the commit of this call's group may have happened: {cause}"), cause)
-        if signal is Signal.COMMITTED and self._has_unchecked_error:
-            # The call has waited for the commit, because it would otherwise conflict with its own group.
-            signal = Signal.RUN_ALONE
         if signal is Signal.COMMITTED or (signal is not None and self._backend.rt.now() < self._until):
             return signal
         raise self._timed_out(queue)
@@ -377,6 +372,7 @@ class Committer:
         self._is_embedded = own_store(backend_of(db)) is not None
         self._last_number = 0
         self._conflicted: list[Member] | None = None
+        self._keys_to_read, queue.keys_to_read = queue.keys_to_read, ()
 
     async def run(self) -> None:
         """Commit one group. If all attempts fail, tell the affected calls to run alone."""
@@ -391,6 +387,11 @@ class Committer:
 
     async def _attempt(self, txn: Lender) -> None:
         queue = self._queue
+        if self._keys_to_read:
+            # No insert may assume anything now, or a steady share of duplicates could fail every group.
+            txn.may_assume_free = False
+            with contextlib.suppress(TikvError), deadline(self._max_delay_s):
+                await read_ahead(txn, self._keys_to_read)
         group = queue.open(txn, self._last_number, self._rt.now())
         try:
             await self._wait_for_functions(group)
@@ -424,19 +425,46 @@ class Committer:
             max_delay_s = max(max_delay_s, self._longest_s)
         try:
             with deadline(max_delay_s), _common_context(list(group.members)):
+                await group.txn.check_undone_inserts()
                 await group.txn.commit()
         except WriteConflict as error:
             self._conflicted = list(group.members)
             if queue.is_new_conflict(error.key) and _is_about_one_call(error, self._conflicted):
-                queue.group_size = len(self._conflicted) // 2
+                await self._shrink_unless_shared_key_changed(group.txn, self._conflicted, error)
             raise
-        except KeyExists:
-            await self._separate_duplicates(group)
+        except KeyExists as error:
+            queue.keys_to_read = group.txn.assumed_free
+            if error.key in group.txn.assumed_free:
+                queue.dissolve(group, queue.limits.calls)
+            else:
+                await self._separate_duplicates(group)
         except TikvError as error:
             # Halving would wait again at each step, for example for the lock on one call's row.
             was_slow = self._rt.now() - began >= max_delay_s / 2
             await self._recover(group, error, largest_group=0 if was_slow else len(group.members) // 2)
         queue.commit_s = min(self._rt.now() - began, max_delay_s)
+
+    async def _shrink_unless_shared_key_changed(self, txn: Lender, members: list[Member], error: WriteConflict) -> None:
+        """After a conflict on the key of one call, halve the next group if a smaller one might have committed.
+
+        A store names only one conflicting key. If two processes number their entries with a shared counter, that may be
+        the key of an entry, although a group of any size conflicts on the counter.
+        """
+        writers = collections.Counter(key for member in members for key in member.keys)
+        shared = [key for key, count in writers.items() if count > 1]
+        changed: list[bytes] = []
+        if shared:
+            # Later commits are no cause. They follow every failed attempt on a busy row.
+            moments = txn.start_ts, error.conflict_commit_ts or None
+            with contextlib.suppress(TikvError), deadline(self._max_delay_s):
+                reads = [snapshot_at(backend_of(txn), ts).batch_get(shared) for ts in moments]
+                before, after = await self._rt.gather(*reads)
+                changed = [key for key in shared if before.get(key) != after.get(key)]
+        if changed:
+            # The retry waits for this key and locks it.
+            error.key = max(changed, key=writers.__getitem__)
+        else:
+            self._queue.group_size = len(members) // 2
 
     async def _separate_duplicates(self, group: Group) -> None:
         """After KeyExists, find all calls that inserted an existing key, and make them run alone."""
@@ -468,7 +496,7 @@ def _common(values: set[str | None]) -> str | None:
 
 
 def _is_about_one_call(error: WriteConflict, members: list[Member]) -> bool:
-    """Return True if at most one call wrote the conflicting key, so that a smaller group would conflict less."""
+    """Return True if at most one call wrote the conflicting key, so that a smaller group may conflict less."""
     if len(members) < 2 or getattr(error, "key_range", None) is not None:
         return False
     return sum(error.key in member.keys for member in members) <= 1
