@@ -281,6 +281,7 @@ WRITES: dict[str, list[Write]] = {
     "Sequence.advance": [Write(lambda db: Sequence("ids").advance(db, 500))],
     "Table.update": [Write(lambda db: ROWS.update(db, 1, age=99), rows_of(ROWS))],
     "Table.upsert": [Write(lambda db: ROWS.upsert(db, Row(1, 1), update={"age": ROWS.c.age + 1}), rows_of(ROWS))],
+    "Table.upsert_many": [Write(lambda db: ROWS.upsert_many(db, [Row(1, 97), Row(900, 1)]), rows_of(ROWS))],
     "Table.update_many": [Write(lambda db: ROWS.update_many(db, {1: {"age": 98}, 2: {"age": 99}}), rows_of(ROWS))],
     "Lease.acquire": [Write(lambda db: Lease("leader").acquire(db))],
     "Lease.renew": [leased("renew")],

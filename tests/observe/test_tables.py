@@ -56,6 +56,7 @@ IN_TRANSACTION = {
     "update": ([1], {"state": "x"}),
     "update_many": ([{1: {"state": "y"}}], {}),
     "upsert": ([SALES[0]], {}),
+    "upsert_many": ([SALES[:2]], {}),
     "delete": ([1], {}),
     "delete_many": ([[2]], {}),
 }

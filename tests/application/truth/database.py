@@ -96,6 +96,15 @@ class Database:
     def update(self, table: Table, rows: list[Row], changes: Callable[[Row], Row]) -> list[Row]:
         return self._store(table, [row | changes(row) for row in rows], [])
 
+    def update_and_insert(self, table: Table, changed: list[Row], new: list[Row]) -> tuple[list[Row], list[Row]]:
+        """Store both kinds of row in one call. Only the end result must keep the rules."""
+        errors = ["RowExists" for row in new if self.get(table, table.key_of(row))]
+        changed = self._replace(table, changed)
+        new = self._replace(table, [table.omitted_values | row for row in new])
+        if errors := [*errors, *self._violations(table, changed + new)]:
+            raise Refused(*errors)
+        return changed, new
+
     def delete(self, table: Table, rows: list[Row]) -> list[Row]:
         before, errors = self.stored, []
         self._cascade(table, rows)

@@ -301,25 +301,45 @@ def _update_many(table: Table, changes: dict[Key, Changes]) -> Call:
 
 
 def upsert(draw: Draw, table: Table) -> Call:
-    row, index = _likely_row(draw, table, "put") | {"revision": 0}, draw.choice([None, *table.unique])
+    row = _likely_row(draw, table, "put") | {"revision": 0}
+    keywords, expect = _upserts(draw, table, [row])
+    return Call(f"{table.name}.upsert(txn, {record(row)}, {keywords})", lambda db: expect(db)[0])
+
+
+def upsert_many(draw: Draw, table: Table) -> Call:
+    rows = [_likely_row(draw, table, "put") | {"revision": 0} for _ in range(draw.randint(1, 4))]
+    rows = list({table.key_of(row): row for row in rows}.values())
+    keywords, expect = _upserts(draw, table, rows)
+    return Call(f"{table.name}.upsert_many(txn, [{', '.join(map(record, rows))}], {keywords})", expect)
+
+
+def _upserts(draw: Draw, table: Table, rows: list[Row]) -> tuple[str, Callable[[Database], list[Row]]]:
+    """Draw the keywords of an upsert of `rows`, and return them with the meaning of the call."""
+    index = draw.choice([None, *table.unique])
     listed = list(draw.some(changeable(table), 1, 3))
     fields = draw.choice([listed if index else None, listed])
     taken = fields or [*changeable(table), *nested_fields_of(table)]
-    copied = Changes(repr(fields), lambda old: {field: row[field] for field in taken})
-    changes = draw.choice([copied, _changes(draw, table)])
+    changes = draw.choice([None, _changes(draw, table)])
+
+    def stored_row(db, row):
+        if index is None:
+            return db.get(table, table.key_of(row))
+        values = values_of(row, index.fields)
+        if "tags" in index.fields or None in values or not index.entries(row):
+            raise Refused("RowError")
+        if sum(values_of(other, index.fields) == values for other in rows) > 1:
+            raise Refused("RowError")
+        return db.by(table, index, values)
 
     def expect(db):
-        if index is None:
-            old = db.get(table, table.key_of(row))
-        elif "tags" in index.fields or None in values_of(row, index.fields) or not index.entries(row):
-            raise Refused("RowError")
-        else:
-            old = db.by(table, index, values_of(row, index.fields))
-        db.tolerate_types_of(table, row)
-        return db.update(table, [old], changes.of)[0] if old else db.insert(table, [row])[0]
+        pairs = [(stored_row(db, row), row) for row in rows]
+        for row in rows:
+            db.tolerate_types_of(table, row)
+        changed = [old | (changes.of(old) if changes else {f: row[f] for f in taken}) for old, row in pairs if old]
+        updated, inserted = map(iter, db.update_and_insert(table, changed, [row for old, row in pairs if not old]))
+        return [next(updated if old else inserted) for old, _ in pairs]
 
-    source = f"{table.name}.upsert(txn, {record(row)}, by={index and index.fields}, update={changes.source})"
-    return Call(source, expect)
+    return f"by={index and index.fields}, update={changes.source if changes else repr(fields)}", expect
 
 
 # --- by a query -------------------------------------------------------------------------------------------------------
@@ -415,6 +435,7 @@ WRITES = {
     pass_codes_on: 0.7,
     update_many: 1.5,
     upsert: 2,
+    upsert_many: 1.5,
     delete: 1.5,
     delete_many: 0.5,
     update_by_query: 2,

@@ -103,6 +103,7 @@ class Ticket:
         (lambda t, db: t.update(db, 1, seat=2), ("update", 1), None, None),
         (lambda t, db: t.update_many(db, {1: {"seat": 2}}), ("update_many", None), None, True),
         (lambda t, db: t.upsert(db, Ticket(1)), ("upsert", None), None, None),
+        (lambda t, db: t.upsert_many(db, [Ticket(1)]), ("upsert_many", None), None, True),
         (lambda t, db: t.delete(db, 1), ("delete", 1), "SI", False),
         (lambda t, db: t.delete_many(db, [1]), ("delete_many", None), "SI", True),
         (lambda t, db: t.select(id=1).update(db, seat=2), ("update", None), None, True),

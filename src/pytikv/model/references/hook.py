@@ -82,6 +82,10 @@ class References(WriteHook):
     async def follow(self, write: Write[Any], pending: Pending) -> None:
         """Check the parents of written rows, and handle the children of deleted ones. Raises ReferenceViolation."""
         parents = self._new_parents(write)
+        if parents and write.options.defers_parents:
+            later = _Consequences(pending, self._table.catalog.declaration)
+            later.parents, parents = parents, []
+            write.check_parents = later.run
         deleted = [row.old for row in write.rows if row.old and row.new is None] if write.write_plan.children else []
         if not parents and not deleted:
             return

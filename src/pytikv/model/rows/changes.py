@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import operator
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv.errors import TransactionTooLarge
@@ -97,6 +97,8 @@ class Write[R]:
         """Whether the commit may check that the keys of an inserted row are free, in place of a read."""
         has_revisions: bool = False
         """Whether rows that were passed already encoded have their new revisions."""
+        defers_parents: bool = False
+        """Whether a later write of the call may add parents. The caller must then await `Write.check_parents`."""
 
     PLAIN: Final = Options()
 
@@ -108,6 +110,8 @@ class Write[R]:
     """The functions of the write hooks that set the table's own fields in a record, such as the revision."""
     prefetch_hooks: Sequence[Callable[[Write[Any]], Iterable[bytes]]] = ()
     """The functions of the write hooks that name keys to prefetch with the first read."""
+    check_parents: Callable[[], Awaitable[None]] | None = None
+    """The check that `defers_parents` has left to the caller, or None if no row has a new parent."""
     start_ts = 0
     """The transaction's timestamp, or 0 while a batch collects its records."""
     now_ts = 0

@@ -6,5 +6,5 @@ job's pass over the key ranges of a plan, in *steps* of one transaction each. An
 For `orders.select(state="new").update(db, state="open")`, `calls` checks the arguments. `atomic` then collects the keys
 of the matching rows, rechecks these rows, and passes them to the table's writer in one write. `returning` gives the
 changed records instead of their number. `stepwise` makes such a change as a resumable job, with one transaction for
-each step. `table_updates` and `upserts` implement `Table.update_many` and `Table.upsert`.
+each step. `table_updates` and `upserts` implement `Table.update_many` and the upserts.
 """

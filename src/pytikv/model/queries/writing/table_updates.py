@@ -1,11 +1,13 @@
 # `make generate` writes the blocking overloads in this file, each from the asyncio overload below it.
-"""The methods `upsert` and `update_many` of `Table`. They check their arguments before anything is read."""
+"""`upsert`, `upsert_many` and `update_many` of `Table`. They check their arguments before anything is read."""
 
 from __future__ import annotations
 
-from collections.abc import Coroutine, Iterable, Mapping
-from typing import Any, Final, cast, overload
+from collections.abc import Coroutine, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final, cast, overload
 
+from pytikv.client.txn.for_tables.access import note_source
+from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import shown
 from pytikv.model.queries.language.columns import Column, name_of
@@ -14,12 +16,16 @@ from pytikv.model.queries.per_table import Queries
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.dispatch import AsyncWritable, Writable, WriteNeeds, listed, locking_missing_rows, writing
 
+if TYPE_CHECKING:
+    from pytikv.model.queries.writing.upserts import Upsert
+
 _UPSERT: Final = WriteNeeds("upsert", may_extend_expiry=True)
+_UPSERT_MANY: Final = WriteNeeds("upsert_many", may_extend_expiry=True, has_many_rows=True)
 _UPDATE_MANY: Final = WriteNeeds("update_many", may_extend_expiry=True, has_many_rows=True)
 
 
 class TableUpdates[R]:
-    """The base class that gives `Table` its methods `upsert` and `update_many`."""
+    """The base class that gives `Table` its methods `upsert`, `upsert_many` and `update_many`."""
 
     rows: Rows[R]
     queries: Queries[R]
@@ -70,6 +76,56 @@ class TableUpdates[R]:
             UniqueViolation: Another row has one of the values in a unique index.
             SchemaError: The index of `by` is not built.
         """
+        upsert, given, computed = self._upsert((record,), by, update)
+        return writing(self.rows.schema, _UPSERT, txn, upsert.run_one, fields=given, computed=computed)
+
+    @overload  # generated
+    def upsert_many(
+        self,
+        txn: Writable,
+        records: Iterable[R],
+        *,
+        by: str | Column | Iterable[str | Column] | None = None,
+        update: Mapping[str, object] | Iterable[str] | None = None,
+    ) -> list[R]: ...
+    @overload
+    def upsert_many(
+        self,
+        txn: AsyncWritable,
+        records: Iterable[R],
+        *,
+        by: str | Column | Iterable[str | Column] | None = None,
+        update: Mapping[str, object] | Iterable[str] | None = None,
+    ) -> Coroutine[Any, Any, list[R]]: ...
+    def upsert_many(
+        self,
+        txn: object,
+        records: Iterable[R],
+        *,
+        by: str | Column | Iterable[str | Column] | None = None,
+        update: Mapping[str, object] | Iterable[str] | None = None,
+    ) -> object:
+        """Insert or update rows like `upsert`, and return the stored records in the order of `records`.
+
+        All rows are read together. If one record is refused, none is written. Each record finds its row as it was
+        before the call, so two records with the same key, or with the same values in `by`, raise RowError.
+        """
+        upsert, given, computed = self._upsert(listed("records", records), by, update)
+
+        async def write(own: AsyncTransaction) -> list[R]:
+            stored = await upsert.run(own)
+            note_source(own, records)
+            return stored
+
+        return writing(self.rows.schema, _UPSERT_MANY, txn, write, fields=given, computed=computed)
+
+    def _upsert(
+        self,
+        records: Sequence[R],
+        by: str | Column | Iterable[str | Column] | None,
+        update: Mapping[str, object] | Iterable[str] | None,
+    ) -> tuple[Upsert[R], set[str], set[str]]:
+        """Check the arguments of an upsert. Return it, the fields that it sets to values, and those it computes."""
         from pytikv.model.queries.writing.upserts import Upsert, check_record, values_of
 
         rows = self.rows
@@ -83,18 +139,22 @@ class TableUpdates[R]:
         if isinstance(by, (str, Column)):
             by = (by,)
         fields = rows.schema.key_fields if by is None else list(map(name_of, listed("by", by)))
-        rows.writer.check_class(record)
+        for record in records:
+            rows.writer.check_class(record)
         if isinstance(update, Mapping):
-            new = self._assignments(cast("Mapping[str, object]", update))
-            check_record(rows, record, new.given)
+            changes = [self._assignments(cast("Mapping[str, object]", update))] * len(records)
+            for record, new in zip(records, changes, strict=True):
+                check_record(rows, record, new.given)
         else:
             names = None if update is None else listed("update", update)
-            new = Assignments(rows.records, values_of(rows, record, names))
-            rows.writer.check_changes(new.given)
-        run = Upsert(rows, self.queries.types, record, fields, new, is_whole=update is None).run
+            changes = [Assignments(rows.records, values_of(rows, record, names)) for record in records]
+            for new in changes:
+                rows.writer.check_changes(new.given)
+        upsert = Upsert(rows, self.queries.types, records, fields, changes, is_whole=update is None)
+        given = {name for new in changes for name in new.given}
         # Listing the key fields makes even an upsert without changes invalidate a concurrent task's put of the row.
-        computed = (*new.formulas, *rows.schema.key_fields)
-        return writing(rows.schema, _UPSERT, txn, run, fields=new.given, computed=computed)
+        computed = {name for new in changes for name in new.formulas}.union(rows.schema.key_fields)
+        return upsert, given, computed
 
     @overload  # generated
     def update_many(self, txn: Writable, changes: Mapping[Any, Mapping[str, object]]) -> list[R | None]: ...

@@ -1,4 +1,7 @@
-"""Update a row or else insert it, for `Table.upsert`. Both are ordinary writes, and they share their first read.
+"""Update rows or else insert them, for `Table.upsert` and `upsert_many`.
+
+A call makes two ordinary writes, which share their first read: an update of the rows that exist, and an insert of the
+others. Neither enters the transaction's buffer until both are accepted.
 
 Two racing calls write the same key: that of the row, or that of the unique entry. A pessimistic transaction locks that
 key with its first read, whether it exists or not, so the second call waits and then finds the row. An optimistic one
@@ -7,6 +10,7 @@ gets a WriteConflict, and its retry finds the row.
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 from collections.abc import Mapping, Sequence
 from typing import Any, NoReturn
@@ -51,72 +55,101 @@ def values_of[R](rows: Rows[R], record: R, names: Sequence[str] | None) -> dict[
     return {name: values[name] for name in names}
 
 
+@dataclasses.dataclass(slots=True, eq=False)
+class _Target[R]:
+    """One record of an upsert, and what one attempt has found out about its row."""
+
+    record: R
+    changes: Assignments[R]
+    indexes: Sequence[IndexSchema]
+    """The unique indexes that can find the row. Without any, its key finds it."""
+    to_insert: RowChange[R] | None = None
+    """The encoded record. An id is taken only when the insert runs, so a record that needs one has none."""
+    entry_keys: Sequence[bytes] = ()
+    """The keys of the unique entries that may point to the row."""
+    found: RowChange[R] | None = None
+    """The update of the row that the key names, or that has one of these entries."""
+
+
 class Upsert[R]:
-    """One call of `upsert`, which finds the existing row by the fields `by`. A retry may run it again."""
+    """One call of `upsert` or `upsert_many`, which finds existing rows by the fields `by`. A retry may run it again."""
 
     def __init__(
         self,
         rows: Rows[R],
         types: FieldTypes[R],
-        record: R,
+        records: Sequence[R],
         by: Sequence[str],
-        changes: Assignments[R],
+        changes: Sequence[Assignments[R]],
         *,
         is_whole: bool,
     ) -> None:
+        """`changes` has one item for each of `records`."""
         if not all(isinstance(name, str) for name in by):
             raise WrongType(f"by takes the names of the fields of a unique index, not {shown(list(by))}")
         self._rows = rows
         self._types = types
-        self._record = record
+        self._records = records
         self._changes = changes
         self._is_whole = is_whole
-        """Whether `update` was not given, so that all fields of the record replace the stored ones."""
-        self._indexes = [] if set(by) == set(rows.schema.key_fields) else self._indexes_over(by)
+        """Whether `update` was not given, so that all fields of a record replace the stored ones."""
+        self._unique = [] if set(by) == set(rows.schema.key_fields) else unique_indexes(rows, by)
+        self._indexes = [self._indexes_with(record, by) if self._unique else [] for record in records]
 
-    def _indexes_over(self, by: Sequence[str]) -> list[IndexSchema]:
-        """Return the unique indexes over `by` in which the record has exactly one entry. Raises RowError.
+    def _indexes_with(self, record: R, by: Sequence[str]) -> list[IndexSchema]:
+        """Return the unique indexes over `by` in which `record` has exactly one entry. Raises RowError.
 
         Only such an entry makes two concurrent upserts conflict.
         """
         rows, error = self._rows, self._rows.records.error
-        found = unique_indexes(rows, by)
-        name = found[0].name
-        found = [index for index in found if index.each is None]
+        name = self._unique[0].name
+        found = [index for index in self._unique if index.each is None]
         if not found:
             raise error(f"cannot upsert by index {name!r}, in which each element could find another row")
         for field in by:
-            if rows.records.get(self._record, field) is None:
+            if rows.records.get(record, field) is None:
                 raise error(f"is None, which any number of rows may have in index {name!r}: use insert", field)
-        found = [index for index in found if rows.layout.is_wanted(index, self._record)]
+        found = [index for index in found if rows.layout.is_wanted(index, record)]
         if not found:
             raise error(f"cannot upsert by the partial index {name!r}, which leaves out this record: use insert")
         return found
 
-    async def run(self, txn: AsyncTransaction) -> R:
-        """Write the row, and return its record. Raises the errors of an insert and of an update."""
+    async def run_one(self, txn: AsyncTransaction) -> R:
+        """Like `run`, for a single record."""
+        return (await self.run(txn))[0]
+
+    async def run(self, txn: AsyncTransaction) -> list[R]:
+        """Write the rows, and return their records. Raises the errors of an insert and of an update."""
+        if not self._records:
+            return []
         if (last := await self._rows.bindings.outdated(txn)) is not None:
             await self._renew(txn, last)
         if (rows := await self._rows.on(txn)) is not self._rows:
             self._use(rows)
-        writer = rows.writer
-        insert = writer.request(INSERT, PROGRAM, (self._record,))
+        targets = list(map(_Target, self._records, self._changes, self._indexes))
+        insert = rows.writer.request(INSERT, PROGRAM, self._records)
         insert.start_ts = txn.start_ts
-        # An id is taken only when the insert runs, so such a record cannot be encoded yet.
-        if not writer.needs_id(self._record):
-            insert.rows = [insert.encoded(self._record)]
+        for target in targets:
+            if not rows.writer.needs_id(target.record):
+                target.to_insert = insert.encoded(target.record)
+                insert.rows.append(target.to_insert)
+        if len(targets) > 1:
+            self._refuse_repeated_rows(targets)
 
-        if self._indexes:
-            stored = await self._by_index(txn, insert)
+        update = rows.writer.request(UPDATE, options=Write.Options(if_expired=False, defers_parents=True))
+        update.seen = insert.seen
+        pending = Pending(txn)
+        if self._unique:
+            stored = await self._update_by_index(pending, targets, update, insert)
         else:
-            stored = await self._by_key(txn, insert)
-        if stored is not None:
-            return stored
-        try:
-            return (await writer.pipeline.run(txn, insert))[0].record
-        except (RowExists, UniqueViolation) as error:
-            await self._refuse_late_row(txn, insert, error.key)
-            raise
+            stored = await self._update_by_key(pending, targets, update, insert)
+        if missing := [target for target in targets if target not in stored]:
+            stored |= await self._insert(pending, missing, insert.seen)
+        if update.check_parents is not None:
+            await update.check_parents()
+        if pending.decided:
+            await pending.apply()
+        return [stored[target] for target in targets]
 
     async def _renew(self, txn: AsyncTransaction, last: Rows[R]) -> None:
         """Refresh the table's cached schema together with the upsert's first read, to save a round trip.
@@ -124,11 +157,14 @@ class Upsert[R]:
         That read is planned with the outdated schema, `last`.
         """
         writer = last.writer
-        if self._indexes and (txn.is_pessimistic or writer.needs_id(self._record)):
-            fields = {field: last.records.get(self._record, field) for field in self._indexes[0].fields}
-            await renew_beside_entries(txn, last, self._types, fields, is_to_write=True)
-        elif not writer.needs_id(self._record):
-            insert = writer.request(INSERT, PROGRAM, (self._record,))
+        keyed = [record for record in self._records if not writer.needs_id(record)]
+        if self._unique and (txn.is_pessimistic or not keyed):
+            # Two reads that each lock a part of the entries could deadlock.
+            if len(self._records) == 1:
+                fields = self._values_in(self._indexes[0][0], self._records[0])
+                await renew_beside_entries(txn, last, self._types, fields, is_to_write=True)
+        elif keyed:
+            insert = writer.request(INSERT, PROGRAM, keyed)
             insert.start_ts = txn.start_ts
             await writer.pipeline.renew(insert, Pending(txn))
 
@@ -137,74 +173,109 @@ class Upsert[R]:
         self._rows = rows
         if rows.writer.pipeline.phases.stamp:
             if self._is_whole:
-                self._changes = Assignments(rows.records, values_of(rows, self._record, None))
-            rows.writer.check_changes({**self._changes.given, **dict.fromkeys(self._changes.formulas)})
+                self._changes = [Assignments(rows.records, values_of(rows, one, None)) for one in self._records]
+            for changes in self._changes:
+                rows.writer.check_changes({**changes.given, **dict.fromkeys(changes.formulas)})
 
-    async def _by_key(self, txn: AsyncTransaction, insert: Write[R]) -> R | None:
-        if not insert.rows:
-            # The record gets a new id, so no existing row can have its key.
-            return None
+    def _values_in(self, index: IndexSchema, record: R) -> dict[str, object]:
+        return {field: self._rows.records.get(record, field) for field in index.fields}
+
+    def _refuse_repeated_rows(self, targets: Sequence[_Target[R]]) -> None:
+        """Raise RowError if two records name one row, because the second update would not see the first."""
+        rows, taken = self._rows, set[bytes]()
+        for target in targets:
+            if self._unique:
+                index = next(one for one in self._unique if one.each is None)
+                values = self._values_in(index, target.record)
+                keys, name = unique_keys(rows, self._types, index, values), tuple(values.values())
+            elif target.to_insert is not None:
+                keys, name = [target.to_insert.row_key], rows.layout.key_of(target.record)
+            else:
+                continue
+            if not taken.isdisjoint(keys):
+                raise rows.records.error(f"was given two records for {shown(given_key(name))}: pass each row once")
+            taken.update(keys)
+
+    async def _update_by_key(
+        self, pending: Pending, targets: Sequence[_Target[R]], update: Write[R], insert: Write[R]
+    ) -> dict[_Target[R], R]:
+        """Update the rows that have the keys of `targets`, and return their records."""
         rows = self._rows
-        unset = self._unset_key_fields()
-        compute = functools.partial(self._refuse_replacement, unset[0]) if unset else self._compute()
-        update = self._update_of(insert.rows[0].encoded_key, insert, compute)
-        update.rows[0].given = given_key(rows.records.picker(rows.schema.key_fields)(self._record))
-        await self._read_first(txn, insert, *rows.writer.pipeline.first_keys(txn, update))
-        return await self._updated(txn, update)
+        for target in targets:
+            # A record that gets a new id cannot have the key of an existing row.
+            if target.to_insert is not None:
+                unset = self._unset_key_fields(target.record)
+                compute = functools.partial(self._refuse_replacement, unset[0]) if unset else _compute(target.changes)
+                target.found = self._update_of(target.to_insert.encoded_key, target, compute)
+                target.found.given = given_key(rows.records.picker(rows.schema.key_fields)(target.record))
+                update.rows.append(target.found)
+        if update.rows:
+            await self._read_first(pending, insert, *rows.writer.pipeline.first_keys(pending.txn, update))
+        return await self._updated(pending, targets, update)
 
-    def _unset_key_fields(self) -> list[str]:
-        """Return the key fields that look like a generated id, but are None in the record."""
+    def _unset_key_fields(self, record: R) -> list[str]:
+        """Return the key fields that look like a generated id, but are None in `record`."""
         schema, records = self._rows.schema, self._rows.records
-        missing = [name for name in schema.key_fields if records.get(self._record, name) is None]
+        missing = [name for name in schema.key_fields if records.get(record, name) is None]
         return [name for name in missing if name in numbering_fields(schema, records)]
 
     def _refuse_replacement(self, field: str, stored: R) -> NoReturn:
         raise replacement_refused(self._rows.records, field)
 
-    async def _by_index(self, txn: AsyncTransaction, insert: Write[R]) -> R | None:
-        rows = self._rows
-        index = await built_index(txn, rows, self._indexes)
-        values = {field: rows.records.get(self._record, field) for field in index.fields}
-        entry_keys = unique_keys(rows, self._types, index, values)
-        await self._read_first(txn, insert, entry_keys, [])
-        for entry_key in entry_keys:
-            value = insert.seen[entry_key]
-            if value is not None and (stored := await self._by_entry(txn, insert, index, entry_key, value)) is not None:
-                return stored
-        return None
+    async def _update_by_index(
+        self, pending: Pending, targets: Sequence[_Target[R]], update: Write[R], insert: Write[R]
+    ) -> dict[_Target[R], R]:
+        """Update the rows that have the unique values of `targets`, and return their records."""
+        rows, txn = self._rows, pending.txn
+        for target in targets:
+            index = await built_index(txn, rows, target.indexes)
+            target.indexes = [index]
+            target.entry_keys = unique_keys(rows, self._types, index, self._values_in(index, target.record))
+        await self._read_first(pending, insert, [key for target in targets for key in target.entry_keys], [])
 
-    async def _by_entry(
-        self, txn: AsyncTransaction, insert: Write[R], index: IndexSchema, entry_key: bytes, value: bytes
-    ) -> R | None:
-        """Update the row that a unique entry points to. Return None if that row is gone or no longer has the entry."""
-        layout = self._rows.layout
+        entries = {key: target for target in targets for key in target.entry_keys if insert.seen[key] is not None}
+        outdated: set[str] = set()
+        for key, target in entries.items():
+            update.rows.append(self._update_at_entry(target, key, insert.seen[key] or b"", outdated))
+        stored = await self._updated(pending, targets, update)
+        for name in sorted(outdated):
+            await rows.catalog.report_wrong_entry(txn, name)
+        for key, target in entries.items():
+            if target not in stored:
+                # With read committed, the entry may have changed since the first read.
+                del insert.seen[key]
+        return stored
+
+    def _update_at_entry(self, target: _Target[R], entry_key: bytes, value: bytes, outdated: set[str]) -> RowChange[R]:
+        """Return the update of the row that a unique entry points to.
+
+        If that row no longer has the entry, the update leaves it alone, and adds the index's name to `outdated`.
+        """
+        layout, (index,) = self._rows.layout, target.indexes
         key, _ = layout.read_entry(index, entry_key, value)
         encoded = layout.encoded_key(key)
-        compute = self._compute()
-        is_outdated = False
+        compute = _compute(target.changes)
 
         def if_it_has_the_entry(record: R) -> Mapping[str, Any] | None:
-            nonlocal is_outdated
             held = layout.entry_keys(index.name, record, encoded, key) if layout.is_wanted(index, record) else []
             if entry_key not in held:
-                is_outdated = True
+                outdated.add(index.name)
+                return None
+            # Equal numbers of two classes have an entry each. Only the first such row is updated.
+            target.found = target.found or row
+            if target.found is not row:
                 return None
             return {} if compute is None else compute(record)
 
-        stored = await self._updated(txn, self._update_of(encoded, insert, if_it_has_the_entry))
-        if is_outdated:
-            await self._rows.catalog.report_wrong_entry(txn, index.name)
-        elif stored is not None:
-            return stored
-        # With read committed, the entry may have changed since the first read.
-        del insert.seen[entry_key]
-        return None
+        row = self._update_of(encoded, target, if_it_has_the_entry)
+        return row
 
-    async def _read_first(self, txn: AsyncTransaction, insert: Write[R], keys: list[bytes], ahead: list[bytes]) -> None:
-        """Read `keys`, which locate the existing row, and prefetch the keys `ahead`.
+    async def _read_first(self, pending: Pending, insert: Write[R], keys: list[bytes], ahead: list[bytes]) -> None:
+        """Read `keys`, which locate the existing rows, and prefetch the keys `ahead`.
 
         An optimistic transaction also fetches the keys that the insert would read, to save a round trip.
         """
+        txn = pending.txn
         # A pessimistic transaction would lock the further keys.
         if insert.rows and not txn.is_pessimistic:
             of_insert, for_later = self._rows.writer.pipeline.first_keys(txn, insert)
@@ -212,30 +283,44 @@ class Upsert[R]:
                 ahead = [*ahead, *of_insert, *for_later]
             else:
                 keys = [*keys, *of_insert]
-        await Pending(txn).fetch(insert, dict.fromkeys(keys), ahead)
+        await pending.fetch(insert, dict.fromkeys(keys), ahead)
 
-    def _update_of(self, encoded_key: bytes, insert: Write[R], compute: Compute | None) -> Write[R]:
-        """Return the write that updates the row with `encoded_key`. It shares the values that `insert` has read."""
-        options = Write.Options(self._changes.given, compute, if_expired=False)
-        update = self._rows.writer.request(UPDATE, options=options)
-        update.rows = [RowChange(encoded_key, self._rows.layout.row_key(encoded_key))]
-        update.seen = insert.seen
-        return update
+    def _update_of(self, encoded_key: bytes, target: _Target[R], compute: Compute | None) -> RowChange[R]:
+        row: RowChange[R] = RowChange(encoded_key, self._rows.layout.row_key(encoded_key))
+        row.fields, row.compute = target.changes.given, compute
+        return row
 
-    def _compute(self) -> Compute | None:
-        if not self._changes.given and not self._changes.formulas:
-            # An update without changes would still write the row.
-            return lambda record: None
-        return self._changes.compute
+    async def _updated(self, pending: Pending, targets: Sequence[_Target[R]], update: Write[R]) -> dict[_Target[R], R]:
+        """Run `update`. Return the record, changed or not, for each of `targets` that has a row."""
+        rows, txn = self._rows, pending.txn
+        changed = {new.row_key: new.record for new in await rows.writer.pipeline.run(txn, update, pending)}
+        stored = {}
+        for target in targets:
+            row = target.found
+            if row is None or row.old is None or row.is_expired:
+                continue
+            is_changed = row.row_key in changed
+            stored[target] = changed[row.row_key] if is_changed else rows.record(txn, row.row_key, row.old.values)
+        return stored
 
-    async def _updated(self, txn: AsyncTransaction, update: Write[R]) -> R | None:
-        """Run an update. Return the record of its row, changed or not, or None if there is no such row."""
-        (row,) = update.rows
-        if new := await self._rows.writer.pipeline.run(txn, update):
-            return new[0].record
-        if row.old is None or row.is_expired:
-            return None
-        return self._rows.record(txn, row.row_key, row.old.values)
+    async def _insert(
+        self, pending: Pending, targets: Sequence[_Target[R]], seen: dict[bytes, bytes | None]
+    ) -> dict[_Target[R], R]:
+        """Insert the records of `targets`, and return them as they are stored. `seen` has the values read so far."""
+        writer, txn = self._rows.writer, pending.txn
+        insert = writer.request(INSERT, PROGRAM, [target.record for target in targets])
+        # The update may have freed or claimed unique values.
+        insert.seen = seen | pending.writes
+        encoded = [target.to_insert for target in targets if target.to_insert is not None]
+        if len(encoded) == len(targets):
+            insert.rows = encoded
+        try:
+            new_rows = await writer.pipeline.run(txn, insert, pending)
+        except (RowExists, UniqueViolation) as error:
+            if error.key not in pending.writes:
+                await self._refuse_late_row(txn, insert, error.key)
+            raise
+        return {target: new.record for target, new in zip(targets, new_rows, strict=True)}
 
     async def _refuse_late_row(self, txn: AsyncTransaction, insert: Write[R], key: bytes | None) -> None:
         """Raise WriteConflict if the insert failed on `key` because a row was committed after the upsert's lookup.
@@ -250,3 +335,10 @@ class Upsert[R]:
                 "written its key or one of its unique values meanwhile: run the transaction again",
                 key=key,
             )
+
+
+def _compute(changes: Assignments[Any]) -> Compute | None:
+    if not changes.given and not changes.formulas:
+        # An update without changes would still write the row.
+        return lambda record: None
+    return changes.compute
