@@ -44,7 +44,7 @@ def test_more_histories_pass_although_reads_conflict(run, seeds):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("run", "seeds", "operations"), [(run_serial, 9, 12), (run_cluster_serial, 2, 12)])
+@pytest.mark.parametrize(("run", "seeds", "operations"), [(run_serial, 9, 12), (run_cluster_serial, 4, 12)])
 def test_histories_pass_while_crowds_take_turns_and_their_holders_die(run, seeds, operations):
     fixed = CROWDED | {"clients": 3, "crowd_share": 0.8, "client_deaths": 2, "operations": operations}
     outcomes = [run(seed, TxnRunOptions.draw(seed, **fixed)) for seed in range(seeds)]
