@@ -48,6 +48,7 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
     "client.txn.state": dict.fromkeys(
         ["MAX_KEYS", "_INSERTED_ONE_BY_ONE", "_MAX_IN_A_ROW", "MAX_ENTRIES", "_MAX_CREATORS"], _COUNT
     ),
+    "client.txn.state.appends": {"_WINDOWED_BYTES": (0, 200), "_STALE_MS": (0, 20), "WINDOW_MS": (5, 50, 500)},
     "client.txn.writes": {
         **dict.fromkeys(["PREWRITE_BYTES", "BULK_PREWRITE_BYTES", "HEARTBEAT_BYTES", "BASE_TTL_BYTES"], (500, 2000)),
         **dict.fromkeys(["_RESOLVE_CONCURRENCY", "_MOST_POSTED", "SPLIT_KEYS_MAX", "MAX_STORE_MOVES"], _COUNT),
@@ -58,6 +59,10 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
         **dict.fromkeys(["PLAIN_WAVE_ROWS", "_RUN_ROWS", "_LOOK_AHEAD", "_SAMPLE"], _COUNT),
     },
     "model.migrations": {"_LIFE_IN_LEASES": (1, 2), "_ROWS_SHOWN": _COUNT, "_ERROR_LENGTH": (1, 40)},
+    "model.patterns.log": {
+        **dict.fromkeys(["BATCH_ENTRIES", "FIRST_PAGE", "_BATCH_POINTERS"], _COUNT),
+        "BATCH_BYTES": _BYTES,
+    },
     "model.queries": {
         "FIRST_KEYS": (1, 2, 3, 4),
         "FIRST_PAGE": _COUNT,

@@ -5,6 +5,7 @@
 - `lease`: a *lease* is a distributed lock with an expiry time. Each acquisition gets a larger fencing *token*. A
   *tenure* is a period in which one `Lease` object holds the lock without a break.
 - `sweeper`: a *sweep* deletes a table's expired rows. It runs in the process that holds the table's lease.
+- `log`: a *log* numbers the entries that transactions append, in commit order.
 - `group_commit`: concurrent calls for one hot key form a *group*, which shares one transaction and its commit.
 
 For example, a worker that must be the only one to process orders does this:
@@ -24,10 +25,13 @@ from __future__ import annotations
 from pytikv.model.patterns.counter import Counter
 from pytikv.model.patterns.group_commit.pattern import GroupCommit
 from pytikv.model.patterns.lease import Lease, LeaseLost
+from pytikv.model.patterns.log.pattern import Log, LogEntry
 
 __all__ = [
     "Counter",
     "GroupCommit",
     "Lease",
     "LeaseLost",
+    "Log",
+    "LogEntry",
 ]

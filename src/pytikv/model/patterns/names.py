@@ -1,4 +1,4 @@
-"""Check the names of counters, sequences and leases."""
+"""Check the names of counters, sequences, leases and logs."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pytikv.model.storage.layout import object_key
 
 
 def name_key(kind: str, name: str, prefix: bytes) -> bytes:
-    """Return the key prefix of the counter, sequence or lease `name`. Raises WrongType for invalid arguments."""
+    """Return the key prefix of the counter, sequence, lease or log `name`. Raises WrongType for bad arguments."""
     if not isinstance(name, str) or not name:
         raise WrongType(f"the name of a {kind} must be a non-empty str, not {name!r}")
     if not isinstance(prefix, bytes):

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, overload
 
 from pytikv._support.context_vars import reset_variable
 from pytikv.calls.current import end_of_call
-from pytikv.client.pages import Pair, drain
+from pytikv.client.pages import Pages, Pair, drain
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.backend.interface import shared_service as shared_service
@@ -34,6 +34,7 @@ from pytikv.client.txn.serializable.read_log import Unused as Unused
 from pytikv.client.txn.serializable.read_ranges import ValuePart as ValuePart
 from pytikv.client.txn.serializable.read_ranges import existence as existence
 from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.client.txn.state.appends import Appends
 from pytikv.client.txn.state.buffer import MUST_NOT_EXIST
 from pytikv.client.txn.state.conditions import OWN_STORE, Condition
 from pytikv.client.txn.state.lifecycle import OPEN, Lifecycle
@@ -487,6 +488,22 @@ def write_all(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None]) -> Co
 def scan_all(txn: Reader, start: bytes, end: bytes, limit: int, batch_size: int) -> Coroutine[Any, Any, list[Pair]]:
     """Like `txn.scan`, but return a list. That saves a coroutine for each pair."""
     return drain(txn._scan(start, end, limit, False, False, batch_size))
+
+
+def scan_pages(txn: Reader, start: bytes, end: bytes, batch_size: int) -> Pages:
+    """Like `txn.scan`, but return the pages. None is read ahead, so the caller may stop at any time."""
+    return txn._scan(start, end, None, False, False, batch_size)
+
+
+async def append_entry(txn: AsyncTransaction, queue: bytes, value: bytes) -> None:
+    """Write an entry to the `queue` of a log; see `state.appends`."""
+    if not txn._lifecycle.token:
+        await txn._wait()
+    with txn._lifecycle:
+        appends = txn._conditions.get(Appends)
+        if not isinstance(appends, Appends):
+            appends = txn._conditions[Appends] = Appends(txn.id)
+        await txn._writes.write_unshared(appends.new_key(queue, value), value)
 
 
 async def note_scanned(txn: AsyncTransaction, values: Mapping[bytes, bytes]) -> None:

@@ -152,9 +152,18 @@ class TransactionWrites:
             await self.lock([key], engine.LockSpec(must_not_exist=must_not_exist))
         self.buffer_one(key, value, MUST_NOT_EXIST if must_not_exist else 0)
         if self.pipeline is not None:
-            self.pipeline.check()
-            if self.pipeline.is_due():
-                await self.flush()
+            await self._flush_if_due(self.pipeline)
+
+    async def write_unshared(self, key: bytes, value: bytes) -> None:
+        """Put a key that no other transaction writes, and that this one never reads. It needs no lock."""
+        self.buffer_one(key, value, 0)
+        if self.pipeline is not None:
+            await self._flush_if_due(self.pipeline)
+
+    async def _flush_if_due(self, pipeline: engine.Pipeline) -> None:
+        pipeline.check()
+        if pipeline.is_due():
+            await self.flush()
 
     async def insert(self, key: bytes, value: bytes) -> None:
         """Write a pair whose key must not exist."""

@@ -58,16 +58,21 @@ def _run_into(key: bytes, value: bytes, ranges: Sequence[tuple[bytes, bytes]], *
 
 
 async def restore_state(
-    view: _View, ranges: Sequence[tuple[bytes, bytes]], others: Sequence[tuple[bytes, bytes]] = ()
+    view: _View,
+    ranges: Sequence[tuple[bytes, bytes]],
+    others: Sequence[tuple[bytes, bytes]] = (),
+    *,
+    counts_standby: bool = False,
 ) -> tuple[str, int]:
     """Return the results of `unfinished_run` and `last_restore` with one scan.
 
-    `others` are further ranges that count only for the first result. A standby that has all data counts as finished.
+    `others` are further ranges that count only for the first result. A standby that has all data counts as finished,
+    except with `counts_standby`.
     """
     unfinished, restored = "", 0
     async for key, value in view.scan(RESERVED_PREFIX, TABLE_NOTE_PREFIX):
         if key < RECORD_PREFIX:
-            unfinished = _run_into(key, value, [*ranges, *others], counts_standby=False) or unfinished
+            unfinished = _run_into(key, value, [*ranges, *others], counts_standby=counts_standby) or unfinished
         else:
             restored = max(restored, _written_until(key, value, ranges) or 0)
     return unfinished, restored

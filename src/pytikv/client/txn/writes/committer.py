@@ -36,6 +36,7 @@ from typing import Any, Final, Protocol
 from pytikv.client.connections import backoff
 from pytikv.client.connections.backoff import Backoffer
 from pytikv.client.connections.rpcs import KV_CHECK_TXN_STATUS, KV_COMMIT, SPLIT_REGION
+from pytikv.client.regions.features import Feature
 from pytikv.client.requests.by_region import run_bounded
 from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.txn.backend.background import Background
@@ -47,7 +48,8 @@ from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.txn.locks.decisions import MANAGED_TTL_MS
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.serializable.check import ReadCheck
-from pytikv.client.txn.state.buffer import WriteBuffer
+from pytikv.client.txn.state.appends import Appends
+from pytikv.client.txn.state.buffer import Item, WriteBuffer
 from pytikv.client.txn.state.conditions import Condition, ensure
 from pytikv.client.txn.writes.cleanup import (
     Committed,
@@ -70,7 +72,9 @@ from pytikv.client.txn.writes.plan import (
     max_commit_ts,
     mutation_key,
     needs_quick_beat,
+    plan_mutations,
     split_keys,
+    without_constraint_checks,
 )
 from pytikv.client.txn.writes.prewrite import Prewrite
 from pytikv.errors import (
@@ -172,6 +176,8 @@ class Committer:
     flushed: KeyRange | None = None
     """The range of wire keys in which a pipelined transaction has its locks. Its `plan` has only the primary."""
     conditions: Collection[Condition] = ()
+    appends: Appends | None = None
+    """One of the conditions, if the transaction has appended to a log."""
     is_in_doubt: bool = False
     outcome: Outcome = _NOT_APPLIED
     commit_ts: Timestamp | None = None
@@ -320,11 +326,28 @@ class Committer:
         # would accept it.
         least = params.for_update_ts + 1 if params.makes_readers_wait else 0
         commit_ts = await new_commit_ts(self.backend, self.options, params.start_ts, call, expired, least)
+        if self.appends is not None and self.appends.holds_until() <= commit_ts:
+            await self._prewrite_also(self.appends.leave_window(), call)
+            # A commit timestamp must be taken after all locks are written.
+            commit_ts = await new_commit_ts(self.backend, self.options, params.start_ts, call, expired, least)
         if self.conditions:
             await ensure(self.conditions, commit_ts, params.start_ts)
         if self.check is not None:
             await self.check.run(commit_ts, call)
         return commit_ts
+
+    async def _prewrite_also(self, items: Sequence[Item], call: Call) -> None:
+        """Add keys that no other transaction writes to a 2PC that has its other locks, but is not committed yet."""
+        backend = self.backend
+        added = plan_mutations(items, backend.codec.prefix, is_pessimistic=self.params.for_update_ts > 0)
+        if not added:
+            return
+        if not backend.supports(Feature.CONSTRAINT_CHECK):
+            added = without_constraint_checks(added)
+        # The plan changes first, so that the new keys are rolled back too after a failure.
+        self.plan = CommitPlan(sorted([*self.plan.mutations, *added], key=mutation_key))
+        self.prewrite.groups = None
+        await Prewrite(backend, self.params, CommitPlan(added), self.context, None).run(call)
 
     def _commit_primary(self, commit_ts: Timestamp, call: Call) -> CoroutineType[Any, Any, list[SecondaryBatch]]:
         """Commit the primary, perhaps with the other keys of its batch. Return the remaining batches."""

@@ -6,13 +6,15 @@ After the preliminary checks, an embedded store may commit directly. Otherwise a
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Collection, Mapping, Sequence
+import math
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, Protocol
 
 from pytikv.calls.current import deadline
 from pytikv.client.connections import backoff
 from pytikv.client.connections.rpcs import KV_PESSIMISTIC_LOCK
+from pytikv.client.regions.features import Feature
 from pytikv.client.requests.call import Call
 from pytikv.client.txn.backend.interface import RequestContext, TxnBackend
 from pytikv.client.txn.backend.key_batches import for_each_batch
@@ -26,7 +28,8 @@ from pytikv.client.txn.serializable.expiring import NotExpired
 from pytikv.client.txn.serializable.range_lock_keys import RangesByLockKey
 from pytikv.client.txn.serializable.read_log import ReadLog
 from pytikv.client.txn.serializable.read_ranges import ReadRange, Seen, is_as_seen
-from pytikv.client.txn.state.buffer import ASSERT_EXIST, MUST_NOT_EXIST, UNCHANGED, UNWRITTEN, WriteBuffer
+from pytikv.client.txn.state.appends import Appends
+from pytikv.client.txn.state.buffer import ASSERT_EXIST, MUST_NOT_EXIST, UNCHANGED, UNWRITTEN, Item, WriteBuffer
 from pytikv.client.txn.state.conditions import Condition
 from pytikv.client.txn.state.savepoint import Savepoints
 from pytikv.client.txn.writes.cleanup import release_locks
@@ -46,6 +49,7 @@ from pytikv.client.txn.writes.plan import (
     mutation_key,
     plan_mutations,
     taking_over,
+    without_constraint_checks,
 )
 from pytikv.client.txn.writes.prewrite import MustWithdraw, settle_locks
 from pytikv.client.txn.writes.retry_locks import HeldKeys
@@ -104,6 +108,9 @@ class CommitCoordinator:
     """When the transaction got its id."""
     outcome: Outcome = _NOT_APPLIED
     commit_ts: Timestamp | None = None
+    appends: Appends | None = None
+    newest_ts: int = 0
+    """With `appends`: the client's newest timestamp when the commit began."""
 
     async def commit(self, conditions: Collection[Condition]) -> None:
         """Commit while `conditions` hold."""
@@ -128,13 +135,18 @@ class CommitCoordinator:
             for condition in conditions:
                 if not condition.begin_commit():
                     directly = None
+                if isinstance(condition, Appends):
+                    self.appends = condition
             if directly is not None and await self._commit_directly(directly, check):
                 return
             call = backend.call()
             # A causal commit does not ask PD, so its for_update_ts must not be ahead of PD's clock.
             if locks is not None and self.options.causal:
                 await locks.catch_up(call)
+            if self.appends is not None:
+                self.newest_ts = await backend.low_resolution_timestamp(math.inf, call.backoffer.deadline)
             if pipeline is not None and pipeline.has_flushed:
+                self._point_to_flushed_entries()
                 committer = await pipeline.committer(call)
             else:
                 committer = self._committer(check)
@@ -151,6 +163,7 @@ class CommitCoordinator:
             return
         try:
             while True:
+                committer.appends = self.appends
                 try:
                     await committer.run(call, conditions)
                     return
@@ -201,20 +214,38 @@ class CommitCoordinator:
         self.outcome, self.commit_ts = _APPLIED, commit_ts
         return True
 
+    def _stamp(self) -> int:
+        """Return the stamp of the transaction's log entries; see `state.appends`."""
+        locks = self.writes.locks
+        return max(self.own_id, self.read_ts, self.newest_ts, 0 if locks is None else locks.for_update_ts)
+
+    def _point_to_flushed_entries(self) -> None:
+        if self.appends is not None:
+            for key, value, _ in self.appends.pointers_for(self._stamp()):
+                self.writes.buffer.put(key, value)
+
     def _committer(self, check: ReadCheck | None) -> Committer | None:
         """Return the committer of the buffer, or None if there is nothing to commit."""
         options, writes = self.options, self.writes
         backend, buffer, locks, held = writes.backend, writes.buffer, writes.locks, writes.held
+        elapsed_ms = int((backend.rt.now() - self.begun_s) * 1000)
+        items: Iterable[Item] = buffer.items()
+        if self.appends is not None:
+            items = self.appends.stamped(items, self._stamp(), self.own_id + Timestamp.compose(elapsed_ms))
+            if locks is not None and locks.primary is None:
+                # Entries take no locks. Without a locked key, only an optimistic prewrite detects its own duplicates.
+                locks = None
         mutations = plan_mutations(
-            buffer.items(),
+            items,
             backend.codec.prefix,
             is_pessimistic=locks is not None,
             expected=locks.expected if locks is not None else None,
         )
         if not mutations:
             return None
+        if self.appends is not None and locks is not None and not backend.supports(Feature.CONSTRAINT_CHECK):
+            mutations = without_constraint_checks(mutations)
         plan = self._extended_plan(mutations) if writes.range_locks or held else CommitPlan(mutations)
-        elapsed_ms = int((backend.rt.now() - self.begun_s) * 1000)
         holder = locks or held
         primary = choose_primary(plan.mutations, None if holder is None else holder.primary)
         params = CommitParams(primary, self.own_id, lock_ttl_ms(plan.size, elapsed_ms, options.lock_ttl_ms))

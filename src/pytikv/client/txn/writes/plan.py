@@ -193,6 +193,15 @@ def taking_over(mutations: Iterable[Mutation], held: Mapping[bytes, int]) -> lis
     return found
 
 
+def without_constraint_checks(mutations: Iterable[Mutation]) -> list[Mutation]:
+    """Convert pessimistic `mutations` for a store before 6.3, which can only skip the check of a key without a lock."""
+    found = []
+    for key, value, size, intent in mutations:
+        is_unlocked = intent.action == _CHECK_CONSTRAINT
+        found.append((key, value, size, dataclasses.replace(intent, action=_SKIP) if is_unlocked else intent))
+    return found
+
+
 def late_lock_request(params: CommitParams, batch: Sequence[Mutation]) -> kvrpcpb.PessimisticLockRequest:
     """Return a request that locks the rest of `batch`, and fails if a key has changed since the reads."""
     request = kvrpcpb.PessimisticLockRequest(

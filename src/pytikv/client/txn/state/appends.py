@@ -1,0 +1,108 @@
+"""The entries that a transaction appends to logs, and the keys under which its commit leaves them. No I/O.
+
+Readers number the entries (`pytikv.model.patterns.log`). Until then they wait in the log's *queue*:
+
+    queue + (stamp, writer, index)     -> the entry
+    queue + ("late", stamp, writer)    -> a *pointer*: the stamp in the keys of the writer's entries
+
+The *writer* is an id of the transaction, so no two transactions share a key. The *stamp* is the newest timestamp that
+the transaction knows when its commit begins. It is below the transaction's commit timestamp, and not below that of any
+transaction that this one has seen or overwritten. So the order of stamps agrees with the order of dependent commits.
+
+A reader must not step over all keys that were ever removed from the queue. So it looks only `WINDOW_MS` into the past,
+and a transaction that may commit later than that after its stamp also writes a pointer. Readers look at all pointers.
+
+In the write buffer an entry has the stamp 0, so that savepoints, limits and flushes treat it like any other write.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from pytikv.client.txn.state.buffer import Item
+from pytikv.codec.tuples import encode
+from pytikv.types import MAX_TIMESTAMP, Timestamp
+
+WINDOW_MS: Final = 3000
+"""A part of the stored format: all releases that share a log must use the same value."""
+LATE: Final = "late"
+_STALE_MS: Final = 1000
+"""A commit with an older stamp writes pointers at once. The rest of the window is async commit's default limit."""
+_WINDOWED_BYTES: Final = 256 << 10
+"""A commit with more bytes of entries writes pointers, so that readers meet one of its locks instead of thousands."""
+
+
+def window_end(stamp: int) -> int:
+    """Return the timestamp below which a transaction with `stamp` commits, unless it writes pointers."""
+    return stamp + Timestamp.compose(WINDOW_MS)
+
+
+class Appends:
+    """The appends of one transaction. As a `Condition`, it keeps async commit and 1PC within the window."""
+
+    __slots__ = ("_count", "_key_stamp", "_places", "_queues", "_size", "_stamp", "_until", "_writer")
+
+    def __init__(self, writer: int) -> None:
+        self._writer = int(writer)
+        self._count = 0
+        self._size = 0
+        self._queues: set[bytes] = set()
+        self._places: dict[bytes, tuple[bytes, int]] = {}
+        """The queue and the index for each key in the write buffer, up to `_WINDOWED_BYTES`."""
+        self._stamp = 0
+        self._key_stamp = 0
+        self._until = MAX_TIMESTAMP
+
+    def new_key(self, queue: bytes, value: bytes) -> bytes:
+        """Return the key in the write buffer for the next entry of `queue`."""
+        key = queue + encode((0, self._writer, self._count))
+        self._queues.add(queue)
+        self._size += len(key) + len(value)
+        if self._size <= _WINDOWED_BYTES:
+            self._places[key] = queue, self._count
+        self._count += 1
+        return key
+
+    def stamped(self, items: Iterable[Item], stamp: int, now_ts: int) -> list[Item]:
+        """Return the `items` of the write buffer as a commit with `stamp` writes them. `now_ts` is an estimate."""
+        found = list(items)
+        if self._size > _WINDOWED_BYTES:
+            return sorted(found + self.pointers_for(stamp))
+
+        # A savepoint may have undone an entry, which leaves its key with a flag.
+        places = self._places
+        entries = [(at, *places[key]) for at, (key, _, flags) in enumerate(found) if key in places and not flags]
+        self._queues = {queue for _, queue, _ in entries}
+        if now_ts - stamp > Timestamp.compose(_STALE_MS):
+            return sorted(found + self.pointers_for(stamp))
+
+        self._stamp = self._key_stamp = int(stamp)
+        self._until = window_end(stamp)
+        for at, queue, index in entries:
+            found[at] = queue + encode((self._stamp, self._writer, index)), found[at][1], 0
+        return sorted(found)
+
+    def pointers_for(self, stamp: int) -> list[Item]:
+        """Return the pointers for a commit with `stamp` that leaves the keys of the write buffer as they are."""
+        self._stamp, self._key_stamp = int(stamp), 0
+        return self.leave_window()
+
+    def leave_window(self) -> list[Item]:
+        """Return the pointers that allow any commit timestamp. The commit must write them."""
+        self._until = MAX_TIMESTAMP
+        name, value = encode((LATE, self._stamp, self._writer)), encode((self._key_stamp,))
+        return sorted((queue + name, value, 0) for queue in self._queues)
+
+    def begin_commit(self) -> bool:
+        """See `Condition`. An embedded store's direct commit would write the keys without their stamp."""
+        return False
+
+    def holds_until(self) -> int:
+        return self._until
+
+    async def renew(self, txn_id: int) -> None:
+        """Do nothing. A window cannot be extended, so the committer calls `leave_window` instead."""
+
+    def end_commit(self) -> None:
+        """See `Condition`."""
