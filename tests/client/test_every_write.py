@@ -33,7 +33,7 @@ from pytikv.client.txn.backend.key_batches import send_to_key
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.codec import api
 from pytikv.model import Select, Sequence, Table, bulk
-from pytikv.model.patterns import Counter, GroupCommit, Lease
+from pytikv.model.patterns import Counter, GroupCommit, Lease, Log
 from pytikv.model.storage import registry
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.config import ServeConfig
@@ -220,6 +220,11 @@ def leased(step: str) -> Write:
     return Write(lambda db: getattr(held[0], step)(db), acquire)
 
 
+async def numbered_entry(db: Any) -> None:
+    await Log("events").append(db, b"old")
+    await Log("events").last(db)
+
+
 def finished(report: bulk.LoadReport) -> None:
     if report.error is not None:
         raise report.error
@@ -286,6 +291,8 @@ WRITES: dict[str, list[Write]] = {
     "Lease.acquire": [Write(lambda db: Lease("leader").acquire(db))],
     "Lease.renew": [leased("renew")],
     "Lease.release": [leased("release")],
+    "Log.append": [Write(lambda db: Log("events").append(db, b"new"))],
+    "Log.trim": [Write(lambda db: Log("events").trim(db, before=2), numbered_entry)],
     "GroupCommit.run": [Write(lambda db: GroupCommit(db).run(put_all, [b"a"]))],
     "bulk.load": [Write(load, rows_of(UNINDEXED_ROWS))],
 }
@@ -345,6 +352,7 @@ WRITES_NOTHING = {
     "Counter": "add value",
     "Sequence": "",
     "Lease": "guard",
+    "Log": "follow last read",  # giving numbers changes nothing that a caller can see
     "GroupCommit": "",
     "model": "columns multi_get plan",
     "bulk": "",
@@ -359,7 +367,7 @@ TWINS = [
 
 
 @pytest.mark.parametrize(
-    "public", [*TWINS, Table, Select, Counter, Sequence, Lease, GroupCommit], ids=lambda cls: cls.__name__
+    "public", [*TWINS, Table, Select, Counter, Sequence, Lease, Log, GroupCommit], ids=lambda cls: cls.__name__
 )
 def test_every_public_method_is_listed(public: type) -> None:
     name = public.__name__.removeprefix("Async")

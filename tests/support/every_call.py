@@ -17,7 +17,7 @@ import pytikv
 from pytikv.client.pages import Paging
 from pytikv.client.regions.features import Feature
 from pytikv.model import Sequence, Table
-from pytikv.model.patterns import Counter, GroupCommit, Lease
+from pytikv.model.patterns import Counter, GroupCommit, Lease, Log
 
 KEYS = [b"a", b"k", b"u"]
 BORDERS = [b"h", b"p"]
@@ -235,6 +235,14 @@ async def lease(clients: Clients) -> None:
         await done(held.release(clients.db))
 
 
+async def log(clients: Clients) -> None:
+    events = Log("every call")
+    await done(events.append(clients.db, b"entry"))
+    last = await done(events.last(clients.db))
+    await done(events.read(clients.db, after=last))
+    await done(events.trim(clients.db, before=last))
+
+
 def put_a(txn: Any) -> Any:
     return txn.put(b"a", b"1")
 
@@ -331,6 +339,7 @@ CALLS: dict[str, Use] = dict(
         ("Counter.add_now", lambda clients: done(Counter("every call").add_now(clients.db, 1))),
         ("Sequence.next", lambda clients: done(Sequence("every call").next(clients.db))),
         ("Lease.acquire", lease),
+        ("Log.read", log),
         ("GroupCommit.run", lambda clients: done(GroupCommit(clients.db).run(put_a))),
     ]
 )

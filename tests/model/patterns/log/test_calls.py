@@ -16,7 +16,9 @@ from pytikv.client.regions.features import Feature
 from pytikv.model.patterns import Counter, GroupCommit, Log, LogEntry
 from pytikv.model.patterns.log import numbering, pattern
 from tests.support.model_drivers import DRIVERS, Blocking
-from tests.support.places import Place
+from tests.support.places import Place, place
+
+__all__ = ["place"]
 
 EVENTS = Log("events")
 

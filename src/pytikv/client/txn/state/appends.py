@@ -3,7 +3,7 @@
 Readers number the entries (`pytikv.model.patterns.log`). Until then they wait in the log's *queue*:
 
     queue + (stamp, writer, index)     -> the entry
-    queue + ("late", stamp, writer)    -> a *pointer*: the stamp in the keys of the writer's entries
+    queue + (b"late", stamp, writer)   -> a *pointer*: the stamp in the keys of the writer's entries
 
 The *writer* is an id of the transaction, so no two transactions share a key. The *stamp* is the newest timestamp that
 the transaction knows when its commit begins. It is below the transaction's commit timestamp, and not below that of any
@@ -26,7 +26,7 @@ from pytikv.types import MAX_TIMESTAMP, Timestamp
 
 WINDOW_MS: Final = 3000
 """A part of the stored format: all releases that share a log must use the same value."""
-LATE: Final = "late"
+LATE: Final = b"late"
 _STALE_MS: Final = 1000
 """A commit with an older stamp writes pointers at once. The rest of the window is async commit's default limit."""
 _WINDOWED_BYTES: Final = 256 << 10

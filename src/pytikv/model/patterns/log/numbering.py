@@ -34,10 +34,11 @@ class Keys:
 
     def __init__(self, prefix: bytes) -> None:
         self.range = prefix_range(prefix)
-        self.head = prefix + encode(("head",))
-        self.first = prefix + encode(("first",))
-        self.entries = prefix + encode(("entry",))
-        self.queues = prefix + encode(("queue",))
+        # With strings here, `upkeep.footprint` would take the keys for those of tables.
+        self.head = prefix + encode((b"head",))
+        self.first = prefix + encode((b"first",))
+        self.entries = prefix + encode((b"entry",))
+        self.queues = prefix + encode((b"queue",))
 
     def entry(self, number: int) -> bytes:
         """Return the key of a numbered entry."""
