@@ -56,3 +56,48 @@ def test_the_columns_of_the_class_follow_a_struct_in_a_query_but_not_in_a_rule(d
     assert table.select(is_pro).allow_scan().values("id").all(db) == [1]
     with pytest.raises(SchemaError, match="looks into a Struct"):
         Table("checked", Row, key="id", checks={"pro": is_pro}).put(db, Row(id=1))
+
+
+def nested_lists(depth):
+    value = 1
+    for _ in range(depth):
+        value = [value]
+    return value
+
+
+def nested_dicts(depth):
+    value = 1
+    for _ in range(depth):
+        value = {"a": value}
+    return value
+
+
+def test_the_deepest_documents_that_protobuf_parses_are_stored(db, row):
+    table.update(db, 1, meta=nested_dicts(33), one=nested_lists(49))
+    assert MessageToDict(table.get(db, 1)) == {"id": "1", "meta": nested_dicts(33), "one": nested_lists(49)}
+
+
+@pytest.mark.parametrize(
+    ("name", "nested", "depth"), [("meta", nested_dicts, 34), ("one", nested_lists, 50), ("one", nested_lists, 5000)]
+)
+def test_an_update_refuses_a_document_that_is_too_deep_to_be_read(db, row, name, nested, depth):
+    with pytest.raises(RowError, match=r"deep|depth"):
+        table.update(db, 1, **{name: nested(depth)})
+    assert table.get(db, 1) == row
+
+
+def test_a_put_refuses_a_message_that_is_too_deep_to_be_read(db):
+    chains = Table("chain", message("int64 id = 1; Link first = 2", Link="Link next = 1"), key="id")
+    chain = chains.cls(id=1)
+    last = chain.first
+    for _ in range(99):
+        last = last.next
+    last.SetInParent()
+    chains.put(db, chain)
+    stored = chains.get(db, 1)
+    assert stored == chain
+
+    last.next.SetInParent()
+    with pytest.raises(RowError, match="nested too deeply"):
+        chains.put(db, chain)
+    assert chains.get(db, 1) == stored

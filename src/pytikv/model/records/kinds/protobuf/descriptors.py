@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import graphlib
 from typing import Any, Final
 
 PACKAGE: Final = "google.protobuf."
@@ -37,14 +38,30 @@ def bare_json_fields(cls: Any) -> frozenset[str]:
 
 
 @functools.lru_cache(1024)
+def reachable_messages(described: Any) -> frozenset[Any]:
+    """Return the descriptor of a message, and those of all messages that it can contain."""
+    found, waiting = {described}, [described]
+    while waiting:
+        new = {field.message_type for field in waiting.pop().fields} - found - {None}
+        found |= new
+        waiting += new
+    return frozenset(found)
+
+
+@functools.lru_cache(1024)
 def may_hold_times(described: Any) -> bool:
     """Return True if a type of message is a `Timestamp` or a `Duration`, or has a field of one at any depth."""
-    seen, pending = {described}, [described]
-    while pending:
-        nested = {field.message_type for field in pending.pop().fields} - seen - {None}
-        seen |= nested
-        pending += nested
-    return any(one.full_name in TIMES for one in seen)
+    return any(one.full_name in TIMES for one in reachable_messages(described))
+
+
+def is_recursive(described: Any) -> bool:
+    """Return True if a type of message, or one within it, can contain itself, as a `Struct` can."""
+    nested = {one: {field.message_type for field in one.fields} - {None} for one in reachable_messages(described)}
+    try:
+        graphlib.TopologicalSorter(nested).prepare()
+    except graphlib.CycleError:
+        return True
+    return False
 
 
 def type_name(field: Any) -> str:

@@ -15,8 +15,14 @@ from typing import Any, Final
 
 from google.protobuf import json_format
 
-from pytikv.model.records.kinds.protobuf.descriptors import AS_BYTES, DOCUMENTS, TIMES, WITH_OWN_JSON, entry_of
-from pytikv.model.records.kinds.protobuf.unknown_fields import reachable_messages
+from pytikv.model.records.kinds.protobuf.descriptors import (
+    AS_BYTES,
+    DOCUMENTS,
+    TIMES,
+    WITH_OWN_JSON,
+    entry_of,
+    reachable_messages,
+)
 from pytikv.model.records.kinds.protobuf.values import fill
 
 _NO_JSON: Final = (json_format.Error, TypeError, ValueError)

@@ -10,10 +10,12 @@ import typing
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
+from google.protobuf.message import DecodeError, EncodeError
+
 from pytikv.model.errors import explained, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import ClassView, Field
-from pytikv.model.records.kinds.protobuf.descriptors import bare_json_fields
+from pytikv.model.records.kinds.protobuf.descriptors import bare_json_fields, is_recursive
 from pytikv.model.records.kinds.protobuf.values import WRAPPED_STRING, MisfitError, filled
 
 if TYPE_CHECKING:
@@ -35,6 +37,19 @@ class MessageRecords[R](Records[R]):
         cls: Any = view.cls
         self._wrapped_strings = [name for name in self.json_cells if str in (self.fields[name].classes or ())]
         self.field_numbers = {field.name: field.number for field in cls.DESCRIPTOR.fields}
+        self._is_recursive = is_recursive(cls.DESCRIPTOR)
+
+    def check(self, record: R) -> bool:
+        is_ordinary = super().check(record)
+        if self._is_recursive:
+            # Protobuf serializes messages that are nested deeper than its parser accepts.
+            message: Any = record
+            try:
+                message.FromString(message.SerializePartialToString())
+            except DecodeError, EncodeError, RecursionError:
+                text = "cannot store a message that is nested too deeply: protobuf reads at most 100 levels"
+                raise self.error(text) from None
+        return is_ordinary
 
     @property
     def is_deep(self) -> bool:

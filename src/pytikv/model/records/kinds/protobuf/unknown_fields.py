@@ -9,7 +9,7 @@ from typing import Any
 
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from pytikv.model.records.kinds.protobuf.descriptors import entry_of
+from pytikv.model.records.kinds.protobuf.descriptors import entry_of, reachable_messages
 
 
 def unknown_fields(message: Any) -> list[Any]:
@@ -33,17 +33,6 @@ def nested_messages(message: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[
         if (entry[1] if entry else field).message_type is not None:
             for one in value.values() if entry else value if field.is_repeated else [value]:
                 yield from nested_messages(one, (*path, field))
-
-
-@functools.lru_cache(1024)
-def reachable_messages(described: Any) -> frozenset[Any]:
-    """Return the descriptor of a message, and those of all messages that it can contain."""
-    found, waiting = {described}, [described]
-    while waiting:
-        new = {field.message_type for field in waiting.pop().fields} - found - {None}
-        found |= new
-        waiting += new
-    return frozenset(found)
 
 
 def lost_extension(record: Any, *, keeps_known: bool) -> tuple[str, str] | None:

@@ -147,7 +147,7 @@ def filled[M](message: M, members: Mapping[str, Any], *, is_json: bool = False) 
             if oneof and chosen.setdefault(oneof, field) != field:
                 raise ValueError(f"{chosen[oneof]!r} has a value too, but the oneof {oneof!r} can have only one")
             assign(message, value)
-        except (ValueError, TypeError, AttributeError, OverflowError) as error:
+        except (ValueError, TypeError, AttributeError, OverflowError, RecursionError) as error:
             inner = f"in {error.field!r}, " if isinstance(error, MisfitError) else ""
             raise MisfitError(f"{inner}{error}", field) from None
     return message
