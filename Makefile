@@ -148,8 +148,9 @@ $(OLDEST_PROTOBUF)/.has: locks/oldest-protobuf.txt | $(HAS)-base
 	@touch $@
 
 oldest-protobuf: $(OLDEST_PROTOBUF)/.has ## Run the tests that depend on protobuf, and those of tables of messages, with its oldest supported release
-	PYTHONPATH="$(CURDIR)/$(OLDEST_PROTOBUF)" $(MAKE) test WORKERS=$(WORKERS) \
-	  PRESET="$(if $(strip $(ARGS)),,$(PROTOBUF_TESTS) $(MESSAGE_TESTS))"
+	export PYTHONPATH="$(CURDIR)/$(OLDEST_PROTOBUF)"; \
+	$(BIN)/python -c 'import google.protobuf as p; assert "$(OLDEST_PROTOBUF)" in p.__file__, p.__file__' && \
+	$(MAKE) test WORKERS=$(WORKERS) PRESET="$(if $(strip $(ARGS)),,$(PROTOBUF_TESTS) $(MESSAGE_TESTS))"
 
 windows: $(HAS)-test ## Run the tests that depend on the system with Windows' Python under Wine (ARGS selects others); without Wine, only name it
 	@$(WINDOWS) --install || exit $$(($$? != 3)); set -ex; \
