@@ -88,6 +88,7 @@ nav:
           - Rows that expire: howto/table-expiry.md
       - Patterns:
           - Counters, leases and hot rows: howto/patterns.md
+          - A log in commit order: howto/log.md
           - A job queue: howto/job-queue.md
           - Watch changes: howto/watch.md
       - Data in bulk:

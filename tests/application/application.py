@@ -19,6 +19,7 @@ from pytikv.model.storage import registry
 from tests.application import limits
 from tests.application.client import CONFLICTS, Client, Runtime
 from tests.application.interruptions import expecting
+from tests.application.log_witness import LogWitness
 from tests.application.program import NESTED_CLASSES, RECORD_CLASSES, PlainRow, Program, running_tables
 from tests.application.repository import Repository
 from tests.application.truth.database import time_at
@@ -92,6 +93,7 @@ class Application:
         self.counts: collections.Counter[str] = collections.Counter()
         self.history: list[Event] = []
         self._prefix = prefix
+        self.log_witness = LogWitness(prefix + b"log/")
         self.expected_errors = expected_errors
         self._record_class = draw_class(draw)
         self._common_fields = _draw_common_fields(draw)
@@ -129,7 +131,13 @@ class Application:
             if self._builds:
                 self._program = Program(self._declarations(with_new_indexes=True), self._prefix)
             self.witness = Witness(self.schema, [self._program.names[name] for name in self.schema.tables])
-            with self.witness.installed(), as_separate_processes(), without_advice(), expecting(self.expected_errors):
+            with (
+                self.witness.installed(),
+                self.log_witness.installed(),
+                as_separate_processes(),
+                without_advice(),
+                expecting(self.expected_errors),
+            ):
                 yield
 
     def client(self, name: str, db: AsyncTransactionClient, rt: Runtime, view: View | None = None) -> Client:
@@ -140,7 +148,8 @@ class Application:
         programs = self._program, self._old_program
         if view is not None:
             draw.schema, programs = view.schema, (self.repository.program(view),) * 2
-        return Client(name, db, draw, *programs, self.witness, rt, self.expected_errors, self.counts)
+        log = self.log_witness if draw.has("log", 0) and not self.releases else None
+        return Client(name, db, draw, *programs, self.witness, rt, self.expected_errors, self.counts, log=log)
 
     def borders(self) -> list[bytes]:
         """Return keys between and inside the rows and the indexes of each table."""
@@ -217,6 +226,7 @@ class Application:
 
     async def read_everything(self, client: Client) -> None:
         await client.resolve_locks()
+        await self.log_witness.read_everything(client.db)
         if self.releases:
             client = self.client(client.name, client.db, client.rt, self.releases.whole_view(-1))
         for table in client.draw.schema.tables.values():
@@ -273,3 +283,5 @@ class Application:
         self.history = self.witness.history(stored_commits)
         self.counts["commits"] = sum(event.commit_ts is not None for event in self.history)
         Replay(self.schema).check(self.history)
+        if entries := self.log_witness.judge(stored_commits):
+            self.counts["log entries"] = entries

@@ -16,6 +16,7 @@ from pytikv.model import RowError, RowExists, SchemaError, UniqueViolation
 from pytikv.model.patterns import GroupCommit
 from pytikv.model.schema.catalog import leases
 from pytikv.rt.tasks import Cancelled
+from tests.application.log_witness import LogWitness
 from tests.application.program import ProblemsFound, Program
 from tests.application.truth.answers import UNKNOWN, Call, Refusal, refused_with
 from tests.application.truth.database import Database
@@ -85,6 +86,8 @@ class Client:
     """The rules during the present piece of work, if migrations change them."""
     is_alone: bool = False
     """Whether there are no other clients and no faults."""
+    log: LogWitness | None = None
+    """The application's log, if it has one."""
 
     async def work(self) -> None:
         """Do one drawn piece of work."""
@@ -107,6 +110,8 @@ class Client:
             kinds |= {self.repeated_insert: 2, self.overtaken_read_committed: 1}
         if self.draw.has("GroupCommit", 0.4):
             kinds[self.grouped_calls] = 3
+        if self.log is not None:
+            kinds |= {self.competing_readers: 5, self.paused_writer: 2}
         # With several releases, the store may have other names for the fields than the program.
         # Only a class has UNSET.
         if self.rules is None and self.draw.has("reflection", 0.4) and not self.draw.has("UNSET", 0):
@@ -279,6 +284,38 @@ class Client:
         await self.single_write(table)
         await self._pause(0.7)
         return int(ts)
+
+    # --- the log ------------------------------------------------------------------------------------------------------
+
+    async def _append(self, txn: AsyncTransaction) -> None:
+        # The truth would judge the reads of a weaker isolation at the commit, if the transaction only had one.
+        if self.log is not None and txn._options.isolation == "serializable" and self.draw.chance(0.7):
+            await self.log.append(txn, self.draw)
+
+    async def competing_readers(self, _: Table | None = None) -> None:
+        log, draw = self.log, self.draw
+        readers = [draw.choice([log.read, log.follow, log.consume, log.consume]) for _ in range(draw.randint(1, 3))]
+        await self._at_once(log.last(self.db), *(reader(self.db, draw) for reader in readers))
+
+    async def paused_writer(self, table: Table) -> None:
+        """Stand still during a commit, while other entries let the readers move their floor past its stamp."""
+        is_over = []
+
+        async def write() -> None:
+            try:
+                with self.log.pausing(self.draw, self.rt.sleep):
+                    await self.draw.choice([self.explicit_transaction, self.retried_transaction])(table)
+            finally:
+                is_over.append(True)
+
+        async def go_on() -> None:
+            for pause_s in (0.01, 0.05, 0.5, 2.7, 0.2):
+                await self.rt.sleep(pause_s)
+                if not is_over:
+                    await self._retried([])
+                    await self.competing_readers()
+
+        await self._at_once(write(), go_on())
 
     # --- jobs ---------------------------------------------------------------------------------------------------------
 
@@ -552,6 +589,7 @@ class Client:
                 attempts[-1].is_not_applied = True
             attempts.append(self._begin(f"db.run(..., **{options})", txn))
             await self._steps(attempts[-1], steps, txn)
+            await self._append(txn)
 
         with self._ending(attempts):
             await self.db.run(attempt, attempts=5, **options)
@@ -581,6 +619,7 @@ class Client:
             steps.append((_SAVEPOINT, None))
             try:
                 await self._steps(activity, block.steps, txn)
+                await self._append(txn)
             except errors.TikvError:
                 del steps[first:]
                 raise
@@ -607,6 +646,7 @@ class Client:
         activity = self._begin(f"txn = db.begin(**{options})", txn)
         try:
             await body(activity, txn)
+            await self._append(txn)
         except Exception, Cancelled:
             # If one of two crossed transactions fails, the other is cancelled, and must not keep its locks.
             with self.surviving():

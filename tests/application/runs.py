@@ -113,6 +113,7 @@ KINDS = {
     "writes": functools.partial(run_focused, focuses.WRITES),
     "conflicts": functools.partial(run_focused, focuses.CONFLICTS),
     "jobs": functools.partial(run_focused, focuses.JOBS),
+    "logs": functools.partial(run_focused, focuses.LOGS),
     "deployments": functools.partial(run_focused, focuses.DEPLOYMENTS),
 }
 
@@ -173,6 +174,7 @@ class _AppRun(TxnRun):
             await super()._main()
         finally:
             self.app.witness.forget()
+            self.app.log_witness.forget()
 
     async def _storm(self, here: SimRuntime) -> None:
         if self._has_faults:

@@ -10,10 +10,12 @@ import pytest
 
 from pytikv import AsyncTransaction
 from pytikv.client.txn.serializable import read_log
+from pytikv.client.txn.state.appends import Appends
+from pytikv.client.txn.writes.coordinator import CommitCoordinator
 from pytikv.tools.simulation import simulate
 from tests.application import runs
 from tests.application.runs import run_app, run_at, run_focused, seed_with
-from tests.application.workload.focus import APPLICATION, CONFLICTS, JOBS, WRITES, Focus
+from tests.application.workload.focus import APPLICATION, CONFLICTS, JOBS, LOGS, WRITES, Focus
 from tests.simulate import KINDS
 from tests.support.seed_order import starting_at
 
@@ -48,6 +50,28 @@ def test_an_application_agrees_with_the_truth(faults, tables):
 def test_a_focused_seed_agrees_with_the_truth(focus, start, faults, tables, clients):
     outcome = run_focused(focus, seed_with(focus, start, faults=faults, tables=tables, clients=clients))
     assert outcome.ok, outcome.describe()
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize(("faults", "clients"), [(False, 2), (True, 1), (True, 3), (False, 5)])
+def test_a_log_agrees_with_the_commits(faults, clients):
+    outcome = run_focused(LOGS, seed_with(LOGS, faults=faults, clients=clients))
+    assert outcome.ok, outcome.describe()
+    assert outcome.counts()["log entries"] > 5
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("owner", "name", "fault", "message"),
+    [
+        (Appends, "holds_until", lambda _: 1 << 63, "these entries were committed"),
+        (CommitCoordinator, "_stamp", lambda coordinator: coordinator.own_id, "is earlier in the log"),
+    ],
+    ids=["no window", "the id as the stamp"],
+)
+def test_some_seed_finds_a_fault_of_the_log(monkeypatch, owner, name, fault, message):
+    monkeypatch.setattr(owner, name, fault)
+    assert any(message in KINDS["logs"](seed).describe() for seed in range(200))
 
 
 @pytest.mark.long(on_tikv=True)

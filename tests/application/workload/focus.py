@@ -28,10 +28,10 @@ IN_REAL_TIME = {"cut commits": 0}
 # These features need the history or the classes of an application.
 APPLICATION = Focus(
     {"updated": 0.3, "sequences": 0.2, "UNSET": 0.2, "versions": 0.3, "plain tables": 0.3, "protobuf": 0.3}
-    | {"migrations": 0.6, "releases": 0.6}
+    | {"migrations": 0.6, "releases": 0.6, "log": 0.4}
 )
 
-_MANY_RULES = {**APPLICATION.shares, "checks": 0.6, "few codes": 0.7, "migrations": 0.5, "releases": 0}
+_MANY_RULES = {**APPLICATION.shares, "checks": 0.6, "few codes": 0.7, "migrations": 0.5, "releases": 0, "log": 0}
 _FEW_READS = dict.fromkeys(["snapshot", "single_read", "reflected_read", "draw_read"], 0.3)
 _FEW_TRANSACTIONS = dict.fromkeys(
     ["overtaken_transaction", "crossed_transactions", "explicit_transaction", "lone_transaction", "grouped_calls"], 0.5
@@ -89,6 +89,19 @@ JOBS = Focus(
     child_ids=(6, 10, 14),
     clients=(1, 1, 2),
     pieces_of_work=14,
+)
+
+LOGS = Focus(
+    shares=_MANY_RULES
+    | dict.fromkeys(["log", "competing_readers", "retried_transaction"], 1)
+    | {"faults": 0.5, "GroupCommit": 0.7, "plain keys": 0.7, "new indexes": 0, "repairs": 0, "migrations": 0},
+    weights=_SIMPLE_CONDITIONS
+    | dict.fromkeys(["snapshot", "single_read", "single_write", "reflected_read", "any_job", "lone_transaction"], 0.1)
+    | {"overtaken_transaction": 2, "retried_transaction": 6, "paused_writer": 4},
+    parent_ids=(2, 3),
+    child_ids=(3, 5),
+    clients=(1, 2, 3, 5),
+    pieces_of_work=30,
 )
 
 DEPLOYMENTS = Focus(

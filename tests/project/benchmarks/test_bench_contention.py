@@ -26,6 +26,14 @@ def keys_left(url: str) -> list[object]:
 
 
 @pytest.mark.long
+def test_the_log_is_followed_on_a_url_and_its_keys_are_deleted(benchmark_module, capsys, new_place) -> None:
+    url = new_place("served v1").url
+    benchmark_module("ordered_log").main([url, "--processes=1", "--tasks=2", "--rounds=1", "--seconds=0.2"])
+    assert len(printed_rows(capsys)) == 4
+    assert keys_left(url) == []
+
+
+@pytest.mark.long
 def test_a_simulated_crowd_is_served(benchmark_module, capsys) -> None:
     benchmark_module("crowd").main(["--simulate", *SMALL_CROWD])
     rows = printed_rows(capsys)

@@ -69,11 +69,11 @@ def test_all_calls(driver: Blocking) -> None:
     assert do(EVENTS.read(db, after=3)) == [(4, b"fourth")]
 
 
-@pytest.mark.parametrize("pessimistic", [False, True])
-@pytest.mark.parametrize("isolation", ["serializable", "SI", "RC"])
+@pytest.mark.parametrize(
+    ("isolation", "pessimistic"),
+    [("serializable", False), ("serializable", True), ("SI", False), ("SI", True), ("RC", False), ("RC", True)],
+)
 def test_entries_commit_with_the_other_writes(place: Place, isolation: str, pessimistic: bool) -> None:
-    if isolation == "RC" and not pessimistic:
-        pytest.skip("RC needs a pessimistic transaction")
     with place.connect() as db:
         append_all(db, b"alone", isolation=isolation, pessimistic=pessimistic)
         with db.begin(isolation=isolation, pessimistic=pessimistic) as txn:
@@ -133,7 +133,7 @@ def test_entries_count_toward_the_limits_of_their_transaction(db: pytikv.Transac
 @pytest.mark.long
 def test_a_reader_can_move_the_largest_entry(place: Place) -> None:
     largest = b"x" * ((6 << 20) - len(EVENTS._keys.entry(2**64 - 1)))
-    with place.connect() as db, place.connect(max_entry_bytes=100) as reader:
+    with place.connect() as db, place.connect(max_entry_bytes=1, max_txn_bytes=1) as reader:
         with pytest.raises(TransactionTooLarge, match="Nothing was appended"):
             append_all(db, largest + b"x", max_entry_bytes=7 << 20)
         append_all(db, largest, max_entry_bytes=7 << 20)

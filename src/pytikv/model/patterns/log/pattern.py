@@ -10,6 +10,7 @@ from typing import Any, Final, NamedTuple, overload
 
 from pytikv.calls.current import current_deadline
 from pytikv.client.arguments import check_count, check_value
+from pytikv.client.txn import one_line_calls
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -97,8 +98,7 @@ class Log:
             )
         if isinstance(txn, _CLIENTS):
             check_write(backend_of(core_of(txn)), "append", self.name, "log")
-            # The transaction begins within the call, so it needs no second timestamp (decision 0019).
-            return in_client(txn, lambda db: db.run(self._append, value, causal=True))
+            return in_client(txn, one_line_calls.write, partial(self._append, value=value))
         refuse_snapshot("append", txn)
         return in_transaction(txn, self._append, value, intent=ADDS)
 
