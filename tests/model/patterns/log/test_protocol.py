@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 from types import SimpleNamespace
 
 import pytest
@@ -37,7 +38,7 @@ def client_of(node, stall=None):
         return answer
 
     async def low_resolution_timestamp(max_age_s, deadline):
-        return newest[0]
+        return newest[0] if max_age_s == math.inf else node.store.now_ts()
 
     node._step, node.low_resolution_timestamp = noting, low_resolution_timestamp
     db = AsyncTransactionClient(SimpleNamespace(add=lambda client: None), node, is_owner=False)
@@ -372,7 +373,7 @@ async def test_a_read_scans_only_the_last_window_however_old_the_log_is(node):
         await EVENTS.trim(db, before=last)
         await node.rt.sleep(WINDOW_S)
         await EVENTS.last(db)
-        ended_ts = await db.current_timestamp() - (int(WINDOW_MS + 100) << 18)
+        ended_ts = node.store.now_ts() - ((WINDOW_MS + 100) << 18)
         await EVENTS.append(db, b"new")
         node.steps.clear()
         assert await EVENTS.read(db, after=last) == [(last + 1, b"new")]
