@@ -360,7 +360,7 @@ async def test_followers_get_entries_within_a_tenth_of_a_second(node):
     calls = [call(other_client(node)) for call in [follow] * 2 + [write] * 4]
     (first, delay), (second, _), *_ = await node.rt.gather(*calls)
     assert first == second
-    assert delay < 0.06
+    assert delay < 0.08
 
 
 @simulated

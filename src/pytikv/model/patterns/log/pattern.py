@@ -29,7 +29,7 @@ from pytikv.client.txn.state.sharing.tracker import ADDS
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.codec.tuples import decode, encode
 from pytikv.errors import InvalidArgument, TransactionTooLarge, WrongType
-from pytikv.model.patterns.log.numbering import BATCH_BYTES, BATCH_ENTRIES, FIRST_PAGE, Keys, Numbering
+from pytikv.model.patterns.log.numbering import BATCH_BYTES, BATCH_ENTRIES, FIRST_PAGE, Head, Keys, Numbering
 from pytikv.model.patterns.names import name_key
 from pytikv.model.storage.dispatch import (
     AsyncWritable,
@@ -45,7 +45,7 @@ _CLIENTS: Final = (TransactionClient, AsyncTransactionClient)
 _MAX_ENTRY_BYTES: Final = 6 << 20
 """The default of `max_entry_bytes`. It holds whatever the writer's options are, because a reader rewrites the entry."""
 _NUMBER_BYTES: Final = 9
-_BUSY_POLL_S: Final = 0.05
+_BUSY_POLL_S: Final = 0.04
 _IDLE_POLL_S: Final = 0.1
 
 
@@ -198,26 +198,28 @@ class _Follower:
 
     async def next_page(self) -> list[LogEntry]:
         """Wait for the next entries, and return at least one."""
-        rt, wanted = self._backend.rt, self._after + BATCH_ENTRIES
+        rt = self._backend.rt
         while True:
             # The poll raises DeadlineExceeded if the deadline has cut this pause short.
             pause_s = min(self._poll_at, current_deadline() or math.inf) - rt.now()
             if pause_s > 0:
                 await rt.sleep(pause_s)
             began = rt.now()
-            last = await self._last(wanted)
-            if last > self._after:
+            head = await self._poll()
+            if head.last > self._after:
                 break
             self._poll_at = rt.now() + _IDLE_POLL_S
-        entries = await _entries(self._backend, self._keys, self._name, self._after, min(last, wanted), BATCH_BYTES)
+        last = min(head.last, self._after + BATCH_ENTRIES)
+        entries = await _entries(self._backend, self._keys, self._name, self._after, last, BATCH_BYTES)
         self._after = entries[-1].number
         # A follower that has caught up lets a batch gather, so that its commits do not slow the writers down.
-        if self._after == last and last < wanted:
+        if self._after == head.last and not head.next_entry:
             self._poll_at = began + _BUSY_POLL_S
         return entries
 
-    async def _last(self, wanted: int) -> int:
-        head = await Numbering(self._backend, self._keys, self._name, wanted).run()
+    async def _poll(self) -> Head:
+        # A follower gives numbers only if it has read all that have one. So of many followers, few do that work.
+        head = await Numbering(self._backend, self._keys, self._name, self._after + 1).run()
         if self._restored_ts not in (None, head.restored_ts):
             raise InvalidArgument(
                 f"log {self._name!r} was restored while it was followed, so position {self._after} may mean another "
@@ -225,7 +227,7 @@ class _Follower:
             )
         self._restored_ts = head.restored_ts
         _check_position(self._name, self._after, head.last)
-        return head.last
+        return head
 
 
 def _check_position(name: str, after: int, last: int) -> None:
