@@ -28,7 +28,7 @@ from tests.application.workload.aiming import fruitful_read
 from tests.application.workload.conditions import Conditions
 from tests.application.workload.draw import Draw
 from tests.application.workload.jobs import Job, draw_job
-from tests.application.workload.pairs import change_pairs, read_pairs
+from tests.application.workload.pairs import change_pairs, read_pairs, write_pair
 from tests.application.workload.reads import all_of, draw_read, multi_get, overlapping_reads, without_class
 from tests.application.workload.rereads import read_and_use
 from tests.application.workload.rivals import reads_of_parts, rival_of
@@ -111,7 +111,7 @@ class Client:
         if self.draw.has("GroupCommit", 0.4):
             kinds[self.grouped_calls] = 3
         if self.log is not None:
-            kinds |= {self.competing_readers: 5, self.paused_writer: 2}
+            kinds |= {self.competing_readers: 5, self.paused_writer: 2, self.overtaken_append: 2}
         # With several releases, the store may have other names for the fields than the program.
         # Only a class has UNSET.
         if self.rules is None and self.draw.has("reflection", 0.4) and not self.draw.has("UNSET", 0):
@@ -299,23 +299,27 @@ class Client:
 
     async def paused_writer(self, table: Table) -> None:
         """Stand still during a commit, while other entries let the readers move their floor past its stamp."""
-        is_over = []
 
         async def write() -> None:
-            try:
-                with self.log.pausing(self.draw, self.rt.sleep):
-                    await self.draw.choice([self.explicit_transaction, self.retried_transaction])(table)
-            finally:
-                is_over.append(True)
+            with self.log.pausing(self.draw, self.rt.sleep):
+                await self.draw.choice([self.explicit_transaction, self.retried_transaction])(table)
 
         async def go_on() -> None:
-            for pause_s in (0.01, 0.05, 0.5, 2.7, 0.2):
-                await self.rt.sleep(pause_s)
-                if not is_over:
-                    await self._retried([])
-                    await self.competing_readers()
+            await self.rt.sleep(self.log.window_s + self.draw.uniform(0, 0.15))
+            await self._retried([])
+            await self.competing_readers()
 
         await self._at_once(write(), go_on())
+
+    async def overtaken_append(self, _: Table) -> None:
+        """A pessimistic transaction overwrites the key of a younger one, so its entries must come later."""
+        write = write_pair(self.draw)
+
+        async def body(activity: Activity, txn: AsyncTransaction) -> None:
+            await self._retried([write])
+            await self._steps(activity, [write], txn)
+
+        await self._transact(body, pessimistic=True)
 
     # --- jobs ---------------------------------------------------------------------------------------------------------
 

@@ -16,11 +16,12 @@ from unittest import mock
 import pytikv
 from pytikv import AsyncTransaction, AsyncTransactionClient, Outcome
 from pytikv.client.txn.state import appends
-from pytikv.client.txn.writes import committer
+from pytikv.client.txn.writes.prewrite import Prewrite
 from pytikv.model.patterns import Log, LogEntry
 from tests.application.truth.replay import Disagreement
 
-_pause: contextvars.ContextVar[Callable[[], Awaitable[None]] | None] = contextvars.ContextVar("pause", default=None)
+Sleep = Callable[[float], Awaitable[None]]
+_pause: contextvars.ContextVar[tuple[float, float, Sleep] | None] = contextvars.ContextVar("pause", default=None)
 
 
 class _Append(NamedTuple):
@@ -43,20 +44,28 @@ class LogWitness:
 
     @contextlib.contextmanager
     def installed(self) -> Iterator[None]:
-        later_timestamp = committer.later_timestamp
+        prewrite = Prewrite.run
 
-        async def after_a_pause(*arguments: Any) -> Any:
-            if pause := _pause.get():
-                await pause()
-            return await later_timestamp(*arguments)
+        async def with_a_pause(*arguments: Any) -> None:
+            before_s, after_s, sleep = _pause.get() or (0, 0, None)
+            if before_s:
+                await sleep(before_s)
+            await prewrite(*arguments)
+            if after_s:
+                await sleep(after_s)
 
-        with mock.patch.object(committer, "later_timestamp", after_a_pause):
+        with mock.patch.object(Prewrite, "run", with_a_pause):
             yield
 
+    @property
+    def window_s(self) -> float:
+        return appends.WINDOW_MS / 1000
+
     @contextlib.contextmanager
-    def pausing(self, rng: random.Random, sleep: Callable[[float], Awaitable[None]]) -> Iterator[None]:
+    def pausing(self, rng: random.Random, sleep: Sleep) -> Iterator[None]:
         """Let the commits of this block stand still for about a window, before their prewrite or after it."""
-        _pause.set(lambda: sleep(rng.choice([0, 0.9, 1.1, 2]) * appends.WINDOW_MS / 1000))
+        pause_s = rng.choice([0.95, 1.05, 1.3]) * self.window_s + rng.choice([0, 0.3])
+        _pause.set((pause_s, 0, sleep) if rng.random() < 0.7 else (0, pause_s, sleep))
         try:
             yield
         finally:

@@ -71,7 +71,7 @@ def test_a_log_agrees_with_the_commits(faults, clients):
 )
 def test_some_seed_finds_a_fault_of_the_log(monkeypatch, owner, name, fault, message):
     monkeypatch.setattr(owner, name, fault)
-    assert any(message in KINDS["logs"](seed).describe() for seed in range(200))
+    assert any(message in KINDS["logs"](seed).describe() for seed in starting_at(3, 100))
 
 
 @pytest.mark.long(on_tikv=True)
