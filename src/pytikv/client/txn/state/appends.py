@@ -52,7 +52,7 @@ class Appends:
         """The queue and the index for each key in the write buffer, up to `_WINDOWED_BYTES`."""
         self._stamp = 0
         self._key_stamp = 0
-        self._until = MAX_TIMESTAMP
+        self._until: int = MAX_TIMESTAMP
 
     def new_key(self, queue: bytes, value: bytes) -> bytes:
         """Return the key in the write buffer for the next entry of `queue`."""

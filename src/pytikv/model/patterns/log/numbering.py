@@ -7,7 +7,7 @@ queue of another cluster. Its entries were committed before all that this cluste
 from __future__ import annotations
 
 import contextlib
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from pytikv.calls.current import current_deadline, deadline, seconds_of_call
 from pytikv.calls.outcome import uncounted
@@ -179,7 +179,8 @@ class Numbering:
         keys, own_id, ts = self._keys, self._backend.cluster_id, int(txn.start_ts)
         self._began_ts = self._began_ts or ts
         view = snapshot_at(self._backend, ts)
-        (is_standby, restored_ts), value = await self._backend.rt.gather(self._restore_state(view), view.get(keys.head))
+        found: list[Any] = await self._backend.rt.gather(self._restore_state(view), view.get(keys.head))
+        (is_standby, restored_ts), value = found
         stored = Head() if value is None else Head(*decode(value))
         head = stored._replace(restored_ts=restored_ts)
         if stored.restored_ts != restored_ts and stored.cluster_id == own_id:
