@@ -101,3 +101,12 @@ def test_a_put_refuses_a_message_that_is_too_deep_to_be_read(db):
     with pytest.raises(RowError, match="nested too deeply"):
         chains.put(db, chain)
     assert chains.get(db, 1) == stored
+
+
+@pytest.mark.parametrize("name", ["Int64Value", "Timestamp", "Struct"])
+def test_an_update_refuses_an_any_of_a_well_known_type_without_its_value(db, name):
+    boxes = Table("box", message("int64 id = 1; google.protobuf.Any content = 2"), key="id")
+    boxes.put(db, boxes.cls(id=1))
+    with pytest.raises(RowError, match=r"'content'.*needs the member 'value'"):
+        boxes.update(db, 1, content={"@type": f"type.googleapis.com/google.protobuf.{name}"})
+    assert boxes.get(db, 1) == boxes.cls(id=1)

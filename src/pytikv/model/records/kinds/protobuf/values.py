@@ -269,6 +269,9 @@ def _parse(target: Any, value: Any, is_json: bool) -> None:
             json_format.ParseDict(value if is_json else _as_json(value), target)
     except (json_format.ParseError, DecodeError) as error:
         raise ValueError(str(error)) from None
+    except KeyError as error:
+        # The parser does not check this itself.
+        raise ValueError(f"an Any of a well-known type needs the member {error}") from None
 
 
 def _as_json(value: Any) -> Any:
