@@ -55,3 +55,9 @@ def test_pytikv_installs_beside_frameworks_that_require_protobuf_6():
     [protobuf] = [one for one in requirements(PYPROJECT["project"]["dependencies"]) if one.name == "protobuf"]
     # The oldest version that langgraph-api 0.20.8 accepts.
     assert "6.32.1" in protobuf.specifier
+
+
+def test_the_extra_for_tracing_installs_beside_the_server_of_langgraph():
+    [api] = requirements(LISTS["extra"]["tracing"])
+    # The latest version that langgraph-api 0.20.8 accepts.
+    assert "1.45.3" in api.specifier
