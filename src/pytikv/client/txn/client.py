@@ -190,7 +190,8 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
         """
         check_key(key)
         check_key_read(self._backend)
-        return await one_line_calls.read(self, lambda snapshot: snapshot.get(key))
+        value: bytes | None = await one_line_calls.read(self, lambda snapshot: snapshot.get(key))
+        return value
 
     async def put(self, key: bytes, value: bytes) -> None:
         """Write a pair in a transaction of its own. Conflicts are retried, so the last write wins.
