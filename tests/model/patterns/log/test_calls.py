@@ -130,6 +130,41 @@ def test_entries_count_toward_the_limits_of_their_transaction(db: pytikv.Transac
     assert values(db) == [b"x" * 600]
 
 
+@pytest.mark.parametrize("option", ["max_entry_bytes", "max_txn_bytes"])
+def test_the_limits_of_a_client_apply_to_its_appends(place: Place, option: str) -> None:
+    with place.connect(**{option: 500}) as db:
+        for append in (EVENTS.append, append_all):
+            append(db, b"x" * 400)
+            with pytest.raises(TransactionTooLarge, match=f"{option}=500"):
+                append(db, b"y" * 500)
+        assert values(db) == [b"x" * 400] * 2
+
+
+def test_the_defaults_of_a_client_do_not_limit_its_reads_and_trims(place: Place) -> None:
+    with place.connect(causal=True) as db, place.connect(causal=True, max_entry_bytes=1, max_txn_bytes=1) as reader:
+        append_all(db, b"x" * 1000, b"y" * 300_000)
+        assert EVENTS.last(reader) == 2
+        EVENTS.append(db, b"read")
+        assert values(reader) == [b"x" * 1000, b"y" * 300_000, b"read"]
+        EVENTS.append(db, b"followed")
+        assert next(EVENTS.follow(reader, after=3)) == (4, b"followed")
+        EVENTS.append(db, b"trimmed")
+        EVENTS.trim(reader, before=6)
+        assert EVENTS.read(reader, after=5) == []
+        with pytest.raises(InvalidArgument, match="trimmed before 6"):
+            EVENTS.read(db)
+
+
+def test_causal_clients_keep_the_order_of_commits_that_have_returned(place: Place) -> None:
+    with place.connect(causal=True) as first, place.connect(causal=True) as second:
+        expected = []
+        for number, (writer, reader) in enumerate([(first, second), (second, first)] * 3):
+            EVENTS.append(writer, b"%d alone" % number)
+            append_all(reader, b"%d in a block" % number)
+            expected += [b"%d alone" % number, b"%d in a block" % number]
+            assert values(writer) == expected
+
+
 @pytest.mark.long
 def test_a_reader_can_move_the_largest_entry(place: Place) -> None:
     largest = b"x" * ((6 << 20) - len(EVENTS._keys.entry(2**64 - 1)))
