@@ -379,9 +379,9 @@ async def test_a_read_scans_only_the_last_window_however_old_the_log_is(node):
         assert await EVENTS.read(db, after=last) == [(last + 1, b"new")]
         costs.append(len(node.steps))
         starts = [node.codec.decode_key(request.start_key) for request in node.requests("KvScan")]
-        *_, queued, numbered = starts
-        assert decode(queued, len(EVENTS._keys.queues))[1] > ended_ts
-        assert numbered == EVENTS._keys.entry(last + 1)
+        assert decode(starts[-1], len(EVENTS._keys.queues))[1] > ended_ts
+        assert await EVENTS.read(db, after=last, limit=1) == [(last + 1, b"new")]
+        assert node.codec.decode_key(node.requests("KvScan")[-1].start_key) == EVENTS._keys.entry(last + 1)
     assert len(set(costs)) == 1
 
 
@@ -402,3 +402,22 @@ async def test_a_follower_holds_one_batch_of_a_backlog(node, limit, most, monkey
     assert max(sizes) < 20
     assert max(request.limit for request in node.requests("KvScan") if b"events" in request.start_key) <= 32
     assert max(len(request.mutations) for request in node.requests("KvPrewrite")) == 21
+
+
+@simulated
+async def test_a_reader_takes_one_timestamp_and_does_not_scan_the_entries_that_it_has_numbered(node):
+    db = client_of(node)
+    await append_all(db, b"a", b"b")
+    assert await EVENTS.last(db) == 2
+    await append_all(db, b"c", b"d", b"e")
+
+    async def read(after, limit):
+        node.steps.clear()
+        found = [entry.value for entry in await EVENTS.read(db, after=after, limit=limit)]
+        starts = [node.codec.decode_key(request.start_key) for request in node.requests("KvScan")]
+        return found, node.names().count("timestamp"), sum(key.startswith(EVENTS._keys.entries) for key in starts)
+
+    assert await read(after=3, limit=1) == ([b"d"], 1, 0)
+    await append_all(db, b"f", b"g")
+    assert await read(after=3, limit=3) == ([b"d", b"e", b"f"], 1, 1)
+    assert await read(after=5, limit=2) == ([b"f", b"g"], 1, 1)

@@ -21,12 +21,13 @@ from collections.abc import Iterable
 from typing import Final
 
 from pytikv.client.txn.state.buffer import Item
-from pytikv.codec.tuples import encode
+from pytikv.codec.tuples import encode, encode_int
 from pytikv.types import MAX_TIMESTAMP, Timestamp
 
 WINDOW_MS: Final = 3000
 """A part of the stored format: all releases that share a log must use the same value."""
 LATE: Final = b"late"
+_NO_STAMP: Final = encode_int(0)
 _STALE_MS: Final = 1000
 """A commit with an older stamp writes pointers at once. The rest of the window is async commit's default limit."""
 _WINDOWED_BYTES: Final = 256 << 10
@@ -48,19 +49,20 @@ class Appends:
         self._count = 0
         self._size = 0
         self._queues: set[bytes] = set()
-        self._places: dict[bytes, tuple[bytes, int]] = {}
-        """The queue and the index for each key in the write buffer, up to `_WINDOWED_BYTES`."""
+        self._places: dict[bytes, tuple[bytes, bytes]] = {}
+        """The bytes before and after the stamp for each key in the write buffer, up to `_WINDOWED_BYTES`."""
         self._stamp = 0
         self._key_stamp = 0
         self._until: int = MAX_TIMESTAMP
 
     def new_key(self, queue: bytes, value: bytes) -> bytes:
         """Return the key in the write buffer for the next entry of `queue`."""
-        key = queue + encode((0, self._writer, self._count))
+        tail = encode_int(self._writer) + encode_int(self._count)
+        key = queue + _NO_STAMP + tail
         self._queues.add(queue)
         self._size += len(key) + len(value)
         if self._size <= _WINDOWED_BYTES:
-            self._places[key] = queue, self._count
+            self._places[key] = queue, tail
         self._count += 1
         return key
 
@@ -79,8 +81,9 @@ class Appends:
 
         self._stamp = self._key_stamp = int(stamp)
         self._until = window_end(stamp)
-        for at, queue, index in entries:
-            found[at] = queue + encode((self._stamp, self._writer, index)), found[at][1], 0
+        encoded = encode_int(self._stamp)
+        for at, queue, tail in entries:
+            found[at] = queue + encoded + tail, found[at][1], 0
         return sorted(found)
 
     def pointers_for(self, stamp: int) -> list[Item]:

@@ -7,6 +7,7 @@ queue of another cluster. Its entries were committed before all that this cluste
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv.calls.current import current_deadline, deadline, seconds_of_call
@@ -17,7 +18,7 @@ from pytikv.client.txn.reads.restores import restore_state
 from pytikv.client.txn.state.appends import LATE, WINDOW_MS, window_end
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.client.unfinished import RestoreUnfinished
-from pytikv.codec.tuples import decode, encode, prefix_range
+from pytikv.codec.tuples import decode, encode, encode_int, prefix_range
 from pytikv.errors import CommitUndetermined, DeadlineExceeded, WriteConflict
 from pytikv.types import Timestamp
 
@@ -42,11 +43,11 @@ class Keys:
 
     def entry(self, number: int) -> bytes:
         """Return the key of a numbered entry."""
-        return self.entries + encode((number,))
+        return self.entries + encode_int(number)
 
     def queue(self, cluster_id: int) -> bytes:
         """Return the prefix of the entries that were appended in one cluster and have no number yet."""
-        return self.queues + encode((cluster_id,))
+        return self.queues + encode_int(cluster_id)
 
 
 class Head(NamedTuple):
@@ -63,6 +64,16 @@ class Head(NamedTuple):
     """All transactions that committed up to this timestamp are numbered."""
     next_entry: bytes = b""
     """The key before which a full batch ended, without `Keys.queues`. Its transaction comes next, and stays whole."""
+
+
+class Numbered(NamedTuple):
+    """A log after its numbering. It has all entries up to `head.last`, so a reader needs no further timestamp."""
+
+    head: Head
+    view: Reader
+    """The snapshot of the last batch's transaction, with the entries that were numbered before it."""
+    added: Sequence[bytes] = ()
+    """The entries that this transaction has numbered. They end at `head.last`."""
 
 
 class Batch:
@@ -157,15 +168,15 @@ class Numbering:
         self._wanted = wanted
         self._began_ts = 0
 
-    async def run(self) -> Head:
-        """Return the head. Each batch has the time of one call. Raises RestoreUnfinished."""
+    async def run(self) -> Numbered:
+        """Each batch has the time of one call. Raises RestoreUnfinished."""
         while True:
             # Giving numbers changes no data, so it does not count in the outcome of an error.
-            head, is_done = await uncounted(self._commit_batch())
+            numbered, is_done = await uncounted(self._commit_batch())
             if is_done:
-                return head
+                return numbered
 
-    async def _commit_batch(self) -> tuple[Head, bool]:
+    async def _commit_batch(self) -> tuple[Numbered, bool]:
         backend = self._backend
         with deadline(seconds_of_call(backend.config)):
             while backend.rt.now() < (current_deadline() or 0):
@@ -174,8 +185,8 @@ class Numbering:
                     return await run_alone(backend, self._number_batch, causal=True)
         raise DeadlineExceeded(f"the time ran out while log {self._name!r} was read")
 
-    async def _number_batch(self, txn: AsyncTransaction) -> tuple[Head, bool]:
-        """Number one batch in `txn`. Return the new head, and whether the call is done once `txn` has committed."""
+    async def _number_batch(self, txn: AsyncTransaction) -> tuple[Numbered, bool]:
+        """Number one batch in `txn`. Return the log after the commit of `txn`, and whether the call is done then."""
         keys, own_id, ts = self._keys, self._backend.cluster_id, int(txn.start_ts)
         self._began_ts = self._began_ts or ts
         view = snapshot_at(self._backend, ts)
@@ -187,7 +198,7 @@ class Numbering:
             # The data may have been in another cluster meanwhile, and have a queue from there.
             head = Head(stored.last, None, restored_ts, next_entry=stored.next_entry)
         if is_standby or self._is_done(head):
-            return head, True
+            return Numbered(head, view), True
 
         cluster_id = await self._next_queue(view) if head.cluster_id is None else head.cluster_id
         batch = Batch(view, keys)
@@ -196,12 +207,12 @@ class Numbering:
         new = head_after(head._replace(cluster_id=cluster_id), batch, ts, is_own_queue=is_own_queue)
 
         writes: dict[bytes, bytes | None] = dict.fromkeys([*batch.entries, *batch.pointers])
-        for number, entry in enumerate(batch.entries.values(), head.last + 1):
-            writes[keys.entry(number)] = entry
+        added = list(batch.entries.values())
+        writes.update(zip(map(keys.entry, range(head.last + 1, new.last + 1)), added, strict=True))
         # Reading a log that does not exist must not create it.
         if writes or (value is not None and new != stored):
             await write_all(txn, writes | {keys.head: encode(new)})
-        return new, (is_own_queue and not batch.next_entry) or self._is_done(new)
+        return Numbered(new, view, added), (is_own_queue and not batch.next_entry) or self._is_done(new)
 
     def _is_done(self, head: Head) -> bool:
         has_all = head.cluster_id == self._backend.cluster_id and head.numbered_ts >= self._began_ts

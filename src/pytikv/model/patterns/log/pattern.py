@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import itertools
 import math
 from collections.abc import AsyncIterator, Coroutine, Iterator
 from functools import partial
@@ -21,7 +22,6 @@ from pytikv.client.txn.for_tables.access import (
     core_of,
     run_own,
     scan_pages,
-    snapshot_at,
     write_all,
 )
 from pytikv.client.txn.state.nesting import check_write
@@ -29,7 +29,7 @@ from pytikv.client.txn.state.sharing.tracker import ADDS
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.codec.tuples import decode, encode
 from pytikv.errors import InvalidArgument, TransactionTooLarge, WrongType
-from pytikv.model.patterns.log.numbering import BATCH_BYTES, BATCH_ENTRIES, FIRST_PAGE, Head, Keys, Numbering
+from pytikv.model.patterns.log.numbering import BATCH_BYTES, BATCH_ENTRIES, FIRST_PAGE, Keys, Numbered, Numbering
 from pytikv.model.patterns.names import name_key
 from pytikv.model.storage.dispatch import (
     AsyncWritable,
@@ -160,15 +160,15 @@ class Log:
         await append_entry(txn, self._keys.queue(backend_of(txn).cluster_id), value)
 
     async def _read(self, db: AsyncTransactionClient, after: int, limit: int) -> list[LogEntry]:
-        head = await Numbering(backend_of(db), self._keys, self.name, after + limit).run()
-        _check_position(self.name, after, head.last)
-        return await _entries(backend_of(db), self._keys, self.name, after, min(head.last, after + limit), math.inf)
+        log = await Numbering(backend_of(db), self._keys, self.name, after + limit).run()
+        _check_position(self.name, after, log.head.last)
+        return await _entries(log, self._keys, self.name, after, limit, math.inf)
 
     async def _last(self, db: AsyncTransactionClient) -> int:
-        return (await Numbering(backend_of(db), self._keys, self.name, math.inf).run()).last
+        return (await Numbering(backend_of(db), self._keys, self.name, math.inf).run()).head.last
 
     async def _trim(self, db: AsyncTransactionClient, before: int) -> None:
-        head = await Numbering(backend_of(db), self._keys, self.name, before - 1).run()
+        head = (await Numbering(backend_of(db), self._keys, self.name, before - 1).run()).head
         if before > head.last + 1:
             raise InvalidArgument(f"log {self.name!r} ends at {head.last}, so it cannot be trimmed before {before}")
         first = 0
@@ -205,21 +205,21 @@ class _Follower:
             if pause_s > 0:
                 await rt.sleep(pause_s)
             began = rt.now()
-            head = await self._poll()
-            if head.last > self._after:
+            log = await self._poll()
+            if log.head.last > self._after:
                 break
             self._poll_at = rt.now() + _IDLE_POLL_S
-        last = min(head.last, self._after + BATCH_ENTRIES)
-        entries = await _entries(self._backend, self._keys, self._name, self._after, last, BATCH_BYTES)
+        entries = await _entries(log, self._keys, self._name, self._after, BATCH_ENTRIES, BATCH_BYTES)
         self._after = entries[-1].number
         # A follower that has caught up lets a batch gather, so that its commits do not slow the writers down.
-        if self._after == head.last and not head.next_entry:
+        if self._after == log.head.last and not log.head.next_entry:
             self._poll_at = began + _BUSY_POLL_S
         return entries
 
-    async def _poll(self) -> Head:
+    async def _poll(self) -> Numbered:
         # A follower gives numbers only if it has read all that have one. So of many followers, few do that work.
-        head = await Numbering(self._backend, self._keys, self._name, self._after + 1).run()
+        log = await Numbering(self._backend, self._keys, self._name, self._after + 1).run()
+        head = log.head
         if self._restored_ts not in (None, head.restored_ts):
             raise InvalidArgument(
                 f"log {self._name!r} was restored while it was followed, so position {self._after} may mean another "
@@ -227,7 +227,7 @@ class _Follower:
             )
         self._restored_ts = head.restored_ts
         _check_position(self._name, self._after, head.last)
-        return head
+        return log
 
 
 def _check_position(name: str, after: int, last: int) -> None:
@@ -244,20 +244,26 @@ async def _first_number(reader: Reader, keys: Keys) -> int:
     return 1 if stored is None else int(decode(stored)[0])
 
 
-async def _entries(
-    backend: TxnBackend, keys: Keys, name: str, after: int, last: int, max_bytes: float
-) -> list[LogEntry]:
-    """Return the entries from `after + 1` to `last`, or as many pages of them as reach `max_bytes`."""
+async def _entries(log: Numbered, keys: Keys, name: str, after: int, limit: int, max_bytes: float) -> list[LogEntry]:
+    """Return up to `limit` entries after the position `after`. The scan ends with the page that reaches `max_bytes`."""
     entries: list[LogEntry] = []
-    view, size = snapshot_at(backend, None), 0
-    pages = scan_pages(view, keys.entry(after + 1), keys.entry(last + 1), FIRST_PAGE)
-    while after + len(entries) < last and size < max_bytes:
-        page, number = await pages.next_page(), after + len(entries)
-        if not page or page[-1][0] != keys.entry(number + len(page)):
+    last = min(log.head.last, after + limit)
+    last_in_view = log.head.last - len(log.added)
+    scan_end, size = min(last, last_in_view), 0
+    pages = scan_pages(log.view, keys.entry(after + 1), keys.entry(scan_end + 1), FIRST_PAGE)
+    while after < scan_end:
+        if size >= max_bytes:
+            return entries
+        page = await pages.next_page()
+        if not page or page[-1][0] != keys.entry(after + len(page)):
             raise InvalidArgument(
-                f"log {name!r} has no entry {number + 1} any more: it was trimmed before "
-                f"{await _first_number(view, keys)}, so this consumer has missed entries"
+                f"log {name!r} has no entry {after + 1} any more: it was trimmed before "
+                f"{await _first_number(log.view, keys)}, so this consumer has missed entries"
             )
-        entries += [LogEntry(at, value) for at, (_, value) in enumerate(page, number + 1)]
-        size += sum(len(value) for _, value in page)
+        values = [value for _, value in page]
+        entries += map(LogEntry, itertools.count(after + 1), values)
+        after += len(values)
+        size += sum(map(len, values))
+    if after < last:
+        entries += map(LogEntry, itertools.count(after + 1), log.added[after - last_in_view : last - last_in_view])
     return entries
