@@ -99,6 +99,16 @@ def test_a_savepoint_undoes_its_entries(db: pytikv.TransactionClient, pessimisti
     assert values(db) == [b"kept", b"again"]
 
 
+@pytest.mark.parametrize("pessimistic", [False, True])
+def test_an_entry_is_read_although_its_transaction_has_locked_its_key(place: Place, pessimistic: bool) -> None:
+    with place.connect() as db:
+        with db.begin(pessimistic) as txn:
+            EVENTS.append(txn, b"locked")
+            txn.lock_keys([key for key, _ in txn.scan(keys_only=True)])
+            EVENTS.append(txn, b"plain")
+        assert values(db) == [b"locked", b"plain"]
+
+
 @pytest.mark.needs(Feature.PIPELINED)
 def test_a_pipelined_transaction_flushes_its_entries(place: Place) -> None:
     many = [b"%d" % number for number in range(20)] + [b""]

@@ -20,7 +20,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from pytikv.client.txn.state.buffer import Item
+from pytikv.client.txn.state.buffer import UNWRITTEN, Item
 from pytikv.codec.tuples import encode, encode_int
 from pytikv.types import MAX_TIMESTAMP, Timestamp
 
@@ -72,11 +72,14 @@ class Appends:
         if self._size > _WINDOWED_BYTES:
             return sorted(found + self.pointers_for(stamp))
 
-        # A savepoint may have undone an entry, which leaves its key with a flag.
+        # An entry that a savepoint has undone leaves its key unwritten.
         places = self._places
-        entries = [(at, *places[key]) for at, (key, _, flags) in enumerate(found) if key in places and not flags]
+        entries = [
+            (at, *places[key]) for at, (key, _, flags) in enumerate(found) if key in places and flags != UNWRITTEN
+        ]
         self._queues = {queue for _, queue, _ in entries}
-        if now_ts - stamp > Timestamp.compose(_STALE_MS):
+        # A key with other flags, such as those of a lock, must stay as it is.
+        if now_ts - stamp > Timestamp.compose(_STALE_MS) or any(found[at][2] for at, _, _ in entries):
             return sorted(found + self.pointers_for(stamp))
 
         self._stamp = self._key_stamp = int(stamp)
