@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
 
 import pytest
@@ -81,6 +82,29 @@ def test_a_log_comes_back_from_a_cluster_where_nobody_has_read_it(source, target
     copy(target, source, replace=True)
     EVENTS.append(source, b"at home")
     assert values(source) == [*STORED, b"abroad", b"at home"]
+
+
+@pytest.mark.parametrize("size", [1, 100_000], ids=["in the window", "by a pointer"])
+@pytest.mark.parametrize("is_read_first", [False, True])
+@pytest.mark.parametrize("route", ["aba", "ababa", "abc", "acb", "abcab"])
+def test_unread_entries_keep_their_order_through_several_moves(data, route, is_read_first, size, monkeypatch):
+    monkeypatch.setattr(numbering, "BATCH_ENTRIES", 2)
+    with contextlib.ExitStack() as stack:
+        clusters = {name: stack.enter_context(pytikv.connect(data.new())) for name in sorted(set(route))}
+        home, expected = clusters[route[0]], []
+        for name in route:
+            if expected:
+                copy(home, clusters[name], replace=True)
+                home = clusters[name]
+            entries = [bytes([len(expected) + at]) * size for at in range(3)]
+            with home.begin() as txn:
+                for entry in entries:
+                    EVENTS.append(txn, entry)
+            if is_read_first and not expected:
+                EVENTS.read(home, limit=1)
+            expected += [*entries, bytes([len(expected) + 3])]
+            EVENTS.append(home, expected[-1])
+        assert [value[0] for value in values(home)] == list(range(len(expected)))
 
 
 def test_a_restore_in_place_gives_numbers_again_and_ends_followers(source, folder):

@@ -45,8 +45,8 @@ def test_new_keys_have_the_documented_form(db: pytikv.TransactionClient) -> None
 
     EVENTS.last(db)
     assert stored().keys() == {(b"entry", 1), (b"head",)}
-    last, cluster_id, restored_ts, floor, numbered_ts, next_entry = unpack(stored()[b"head",])
-    assert (last, cluster_id, restored_ts, next_entry) == (1, db.cluster_id, 0, b"")
+    last, cluster_id, restored_ts, floor, numbered_ts, next_entry, until = unpack(stored()[b"head",])
+    assert (last, cluster_id, restored_ts, next_entry, until) == (1, db.cluster_id, 0, b"", 0)
     assert numbered_ts - floor == WINDOW_MS << 18 == 3000 << 18
 
 

@@ -1,7 +1,8 @@
 """Moves the committed entries of a log from its queue to their numbers. The keys are in `table-format.md` of the docs.
 
-Each cluster has its own queue, because stamps of different clocks cannot be compared. A restore or a copy can bring the
-queue of another cluster. Its entries were committed before all that this cluster has appended, so they come first.
+Each cluster has its own queue, because its clock may differ from those of others. The entries that a restore or a copy
+has brought precede all that this cluster has appended since, whatever their stamps. If the log has moved several times
+without being read, they are in several queues, perhaps also in this cluster's. Only their stamps can order those.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.client.unfinished import RestoreUnfinished
 from pytikv.codec.tuples import decode, encode, encode_int, prefix_range
 from pytikv.errors import CommitUndetermined, DeadlineExceeded, WriteConflict
-from pytikv.types import Timestamp
+from pytikv.types import MAX_TIMESTAMP, Timestamp
 
 BATCH_ENTRIES: Final = 1000
 BATCH_BYTES: Final = 4 << 20
@@ -64,6 +65,8 @@ class Head(NamedTuple):
     """All transactions that committed up to this timestamp are numbered."""
     next_entry: bytes = b""
     """The key before which a full batch ended, without `Keys.queues`. Its transaction comes next, and stays whole."""
+    until: int = 0
+    """The stamp before which the moved entries of that queue end. 0: no moved entries are left in any queue."""
 
 
 class Numbered(NamedTuple):
@@ -91,9 +94,10 @@ class Batch:
         self.next_stamp = 0
         """The stamp of that entry, or 0 if the batch did not get past the previous `next_entry`'s transaction."""
 
-    async def collect(self, head: Head, cluster_id: int) -> None:
+    async def collect(self, head: Head) -> None:
         """Merge a queue's entries above the floor with those that its pointers lead to, until the batch is full."""
-        queues, queue = self._keys.queues, self._keys.queue(cluster_id)
+        assert head.cluster_id is not None
+        queues, queue, until = self._keys.queues, self._keys.queue(head.cluster_id), head.until or MAX_TIMESTAMP
         if head.next_entry:
             _, end = prefix_range(queues + encode(decode(head.next_entry)[:-1]))
             if not await self._take(queues + head.next_entry, end, 0):
@@ -101,7 +105,7 @@ class Batch:
 
         # Entries with the stamp 0 are found only by their pointers.
         start = queue + encode((max(head.floor, 1),))
-        pages = scan_pages(self._view, *prefix_range(queue + encode((LATE,))), FIRST_PAGE)
+        pages = scan_pages(self._view, queue + encode((LATE,)), queue + encode((LATE, until)), FIRST_PAGE)
         while page := await pages.next_page():
             for key, value in page:
                 _, stamp, writer = decode(key, len(queue))
@@ -113,7 +117,7 @@ class Batch:
                 self.pointers.append(key)
                 if not await self._take(*prefix_range(queue + value + encode((writer,))), stamp):
                     return
-        await self._take(start, prefix_range(queue)[1])
+        await self._take(start, queue + encode((until,)))
 
     async def _take(self, start: bytes, end: bytes, stamp: int | None = None) -> bool:
         """Add the entries of a range. Return False if one does not fit. Without `stamp`, the keys have the stamps."""
@@ -136,11 +140,11 @@ class Batch:
         return len(self.entries) >= BATCH_ENTRIES or self._size >= BATCH_BYTES or len(self.pointers) > _BATCH_POINTERS
 
 
-def head_after(head: Head, batch: Batch, ts: int, *, is_own_queue: bool) -> Head:
+def head_after(head: Head, batch: Batch, ts: int) -> Head:
     """Return the head that follows `head` when `batch`, which was read at `ts`, is numbered."""
     head = head._replace(last=head.last + len(batch.entries), next_entry=batch.next_entry)
-    if not is_own_queue:
-        # Nobody appends to this queue, so it needs no window.
+    if head.until:
+        # Moved entries were all committed before the move, so they need no window.
         if batch.next_entry:
             return head._replace(floor=max(head.floor, batch.next_stamp))
         return Head(head.last, None, head.restored_ts)
@@ -193,18 +197,18 @@ class Numbering:
         found: list[Any] = await self._backend.rt.gather(self._restore_state(view), view.get(keys.head))
         (is_standby, restored_ts), value = found
         stored = Head() if value is None else Head(*decode(value))
-        head = stored._replace(restored_ts=restored_ts)
-        if stored.restored_ts != restored_ts and stored.cluster_id == own_id:
-            # The data may have been in another cluster meanwhile, and have a queue from there.
+        head = stored
+        if stored.restored_ts != restored_ts or (stored.cluster_id != own_id and not stored.until):
+            # The log has moved, and may have the queues of other clusters.
             head = Head(stored.last, None, restored_ts, next_entry=stored.next_entry)
         if is_standby or self._is_done(head):
             return Numbered(head, view), True
 
-        cluster_id = await self._next_queue(view) if head.cluster_id is None else head.cluster_id
+        if head.cluster_id is None:
+            head = await self._with_next_queue(view, head)
         batch = Batch(view, keys)
-        await batch.collect(head, cluster_id)
-        is_own_queue = cluster_id == own_id
-        new = head_after(head._replace(cluster_id=cluster_id), batch, ts, is_own_queue=is_own_queue)
+        await batch.collect(head)
+        new = head_after(head, batch, ts)
 
         writes: dict[bytes, bytes | None] = dict.fromkeys([*batch.entries, *batch.pointers])
         added = list(batch.entries.values())
@@ -212,11 +216,10 @@ class Numbering:
         # Reading a log that does not exist must not create it.
         if writes or (value is not None and new != stored):
             await write_all(txn, writes | {keys.head: encode(new)})
-        return Numbered(new, view, added), (is_own_queue and not batch.next_entry) or self._is_done(new)
+        return Numbered(new, view, added), not (head.until or batch.next_entry) or self._is_done(new)
 
     def _is_done(self, head: Head) -> bool:
-        has_all = head.cluster_id == self._backend.cluster_id and head.numbered_ts >= self._began_ts
-        return has_all or head.last >= self._wanted
+        return head.numbered_ts >= self._began_ts or head.last >= self._wanted
 
     async def _restore_state(self, view: Reader) -> tuple[bool, int]:
         """Return whether the log is in a standby, whose source gives the numbers, and the time of its last restore."""
@@ -226,11 +229,32 @@ class Numbering:
             raise RestoreUnfinished(f"log {self._name!r} is incomplete, because of {unfinished}: finish that")
         return bool(unfinished), restored_ts
 
-    async def _next_queue(self, view: Reader) -> int:
-        """Return the id of another cluster whose queue has entries, or else that of this cluster."""
+    async def _with_next_queue(self, view: Reader, head: Head) -> Head:
+        """Return `head` with the queue that has the oldest moved entry, or else with the queue of this cluster."""
         own_id, queues = self._backend.cluster_id, self._keys.queues
-        own_start, own_end = prefix_range(self._keys.queue(own_id))
-        for start, end in ((queues, own_start), (own_end, prefix_range(queues)[1])):
-            for key, _ in await scan_all(view, start, end, 1, 1):
-                return int(decode(key, len(queues))[0])
-        return own_id
+        moved: list[tuple[int, int, int]] = []
+        start, end = prefix_range(queues)
+        while found := await scan_all(view, start, end, 1, 1):
+            cluster_id = decode(found[0][0], len(queues))[0]
+            queue = self._keys.queue(cluster_id)
+            # The entries of this cluster from before the restore have left it and come back.
+            until = head.restored_ts if cluster_id == own_id else MAX_TIMESTAMP
+            if (stamp := await _oldest_stamp(view, queue)) < until:
+                moved.append((stamp, cluster_id, until))
+            _, start = prefix_range(queue)
+        if not moved:
+            return head._replace(cluster_id=own_id)
+        (_, cluster_id, until), *later = sorted(moved)
+        if later:
+            # The log went on in another cluster there, and may have come back to this queue afterwards.
+            until = min(until, later[0][0] + 1)
+        return head._replace(cluster_id=cluster_id, until=until)
+
+
+async def _oldest_stamp(view: Reader, queue: bytes) -> int:
+    """Return the lowest stamp among the entries and pointers of a queue, or MAX_TIMESTAMP if it has none."""
+    oldest: int = MAX_TIMESTAMP
+    for prefix in (queue, queue + encode((LATE,))):
+        for key, _ in await scan_all(view, prefix + encode((1,)), prefix_range(prefix)[1], 1, 1):
+            oldest = min(oldest, decode(key, len(prefix))[0])
+    return oldest
