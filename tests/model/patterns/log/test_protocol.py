@@ -217,6 +217,61 @@ async def test_a_writer_that_misses_its_window_commits_all_the_same(node, option
     assert has_pointer(node) == (stalled == "KvPrewrite" or "isolation" in options)
 
 
+@pytest.mark.parametrize("row", [b"\x01before the log", b"row"])
+@pytest.mark.parametrize("pause_s", [0, 2], ids=["in the window", "by a pointer"])
+@pytest.mark.parametrize("options", [{}, {"isolation": "SI"}, {"async_commit": False}], ids=str)
+@simulated
+async def test_a_reader_does_not_roll_back_a_writer_that_waits_for_another_region(node, options, pause_s, row):
+    node.store.split(b"\x02", b"r")
+    node.known = list(node.store.places)
+    db, reader, send = client_of(node), other_client(node), node.send
+
+    async def send_slowly(rpc, region, request, *arguments):
+        if rpc.name == "KvPrewrite" and request.mutations[0].key.endswith(row):
+            await node.rt.sleep(2 * WINDOW_S)
+        return await send(rpc, region, request, *arguments)
+
+    async def write():
+        async with db.begin(**options) as txn:
+            await txn.put(row, b"written")
+            await EVENTS.append(txn, b"waited")
+            await node.rt.sleep(pause_s)
+
+    node.send = send_slowly
+    await node.rt.gather(write(), anext(EVENTS.follow(reader)))
+    assert await values(reader) == [b"waited"]
+
+
+@simulated
+async def test_a_writer_that_waits_long_for_the_lock_of_a_commit_lets_the_readers_go_on(node):
+    node.store.split(b"r")
+    node.known = list(node.store.places)
+    holder, reader = other_client(node), other_client(node)
+
+    async def hold():
+        async def pause(name):
+            if name == "KvBatchRollback":
+                await node.rt.sleep(2 * WINDOW_S)
+
+        with pytest.raises(TransactionAborted):
+            async with client_of(holder._backend, pause).begin(commit_ts_check=lambda _: False, **LONG_LOCKS) as txn:
+                await txn.put(b"row", b"never")
+
+    async def write():
+        await node.rt.sleep(0.1)
+        async with client_of(node).begin() as txn:
+            await txn.put(b"row", b"written")
+            await EVENTS.append(txn, b"waited")
+
+    async def read():
+        await node.rt.sleep(0.2)
+        with pytikv.deadline(1.5 * WINDOW_S):
+            assert await values(reader) == []
+
+    await node.rt.gather(hold(), write(), read())
+    assert await values(reader) == [b"waited"]
+
+
 @simulated
 async def test_a_commit_that_fails_after_it_has_left_its_window_leaves_nothing(node):
     async def pause(name):

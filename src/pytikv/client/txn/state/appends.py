@@ -42,7 +42,7 @@ def window_end(stamp: int) -> int:
 class Appends:
     """The appends of one transaction. As a `Condition`, it keeps async commit and 1PC within the window."""
 
-    __slots__ = ("_count", "_key_stamp", "_places", "_queues", "_size", "_stamp", "_until", "_writer")
+    __slots__ = ("_count", "_key_stamp", "_places", "_queues", "_size", "_stamp", "_until", "_writer", "primary")
 
     def __init__(self, writer: int) -> None:
         self._writer = int(writer)
@@ -54,6 +54,8 @@ class Appends:
         self._stamp = 0
         self._key_stamp = 0
         self._until: int = MAX_TIMESTAMP
+        self.primary: bytes | None = None
+        """A key that `stamped` has put into a queue, or None if no entry is left."""
 
     def new_key(self, queue: bytes, value: bytes) -> bytes:
         """Return the key in the write buffer for the next entry of `queue`."""
@@ -70,7 +72,7 @@ class Appends:
         """Return the `items` of the write buffer as a commit with `stamp` writes them. `now_ts` is an estimate."""
         found = list(items)
         if self._size > _WINDOWED_BYTES:
-            return sorted(found + self.pointers_for(stamp))
+            return self._with_pointers(found, stamp)
 
         # An entry that a savepoint has undone leaves its key unwritten.
         places = self._places
@@ -80,14 +82,20 @@ class Appends:
         self._queues = {queue for _, queue, _ in entries}
         # A key with other flags, such as those of a lock, must stay as it is.
         if now_ts - stamp > Timestamp.compose(_STALE_MS) or any(found[at][2] for at, _, _ in entries):
-            return sorted(found + self.pointers_for(stamp))
+            return self._with_pointers(found, stamp)
 
         self._stamp = self._key_stamp = int(stamp)
         self._until = window_end(stamp)
         encoded = encode_int(self._stamp)
         for at, queue, tail in entries:
-            found[at] = queue + encoded + tail, found[at][1], 0
+            self.primary = queue + encoded + tail
+            found[at] = self.primary, found[at][1], 0
         return sorted(found)
+
+    def _with_pointers(self, items: list[Item], stamp: int) -> list[Item]:
+        pointers = self.pointers_for(stamp)
+        self.primary = pointers[0][0] if pointers else None
+        return sorted(items + pointers)
 
     def pointers_for(self, stamp: int) -> list[Item]:
         """Return the pointers for a commit with `stamp` that leaves the keys of the write buffer as they are."""

@@ -238,7 +238,8 @@ class Committer:
             self._let_stores_commit()
         if len(self.plan.mutations) >= options.presplit_keys:
             await presplit(backend, self.plan, options, call)
-        if params.is_pessimistic or self.plan.size > BASE_TTL_BYTES or (self.check is not None and self.check.is_large):
+        is_large = self.plan.size > BASE_TTL_BYTES or (self.check is not None and self.check.is_large)
+        if is_large or params.is_pessimistic or params.has_log_entries:
             if params.is_one_pc:
                 # A single request commits at once, or leaves locks that readers can pass.
                 self.prewrite.on_divided = self._keep_locks_alive
@@ -286,7 +287,7 @@ class Committer:
             await self._commit_others(await self._commit_primary(commit_ts, call), call)
 
     def _keep_locks_alive(self) -> None:
-        """Choose the heartbeat of a commit that is pessimistic or may take long."""
+        """Choose the heartbeat of a commit that is pessimistic, has log entries, or may take long."""
         params, now = self.params, self.backend.rt.now()
         if needs_quick_beat(params, self.options):
             params.has_quick_beat = True

@@ -248,10 +248,17 @@ class CommitCoordinator:
         plan = self._extended_plan(mutations) if writes.range_locks or held else CommitPlan(mutations)
         holder = locks or held
         primary = choose_primary(plan.mutations, None if holder is None else holder.primary)
+        in_log = None if self.appends is None else self.appends.primary
+        if in_log is not None and holder is None:
+            # Followers are sure to meet the locks in a log. Only a locked primary can show them that this commit lives,
+            # and the other keys may have to wait.
+            primary = backend.codec.encode_key(in_log)
         params = CommitParams(primary, self.own_id, lock_ttl_ms(plan.size, elapsed_ms, options.lock_ttl_ms))
         params.assertion_level = ASSERTION_LEVELS[options.assertions]
         if check is not None:
             params.makes_readers_wait = True
+        if in_log is not None:
+            params.has_log_entries = True
         if held is not None:
             params.for_update_ts, params.takes_over_locks = self.read_ts, True
             # At a lower level, a store skips the assertions of locked keys.
@@ -327,7 +334,8 @@ def _broken_assertion(buffer: WriteBuffer, start_ts: Timestamp) -> AssertionFail
 # until the commit's locks expire. A prewrite of one request holds nothing while it is refused, and waits where it is.
 #
 # Any other commit *withdraws*: it rolls back, waits here, and prewrites again. So it still succeeds if the owner leaves
-# its keys alone, and the pessimistic transaction loses nothing.
+# its keys alone, and the pessimistic transaction loses nothing. A commit with log entries also withdraws once it has
+# waited a second for any lock, because its own locks hold up all readers of the log.
 #
 # A transaction id that was rolled back cannot be used again. But a prewrite with a new id finds only the records after
 # that id. So the time between both ids is checked here, with a lock request whose for_update_ts is the old id. A store

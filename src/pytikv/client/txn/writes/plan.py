@@ -18,7 +18,7 @@ An optimistic commit also checks its `serializable.range_lock_keys` with CheckNo
 in advance (`retry_locks`) sends its optimistic mutations in a pessimistic prewrite; see `taking_over`.
 
 *The primary* is the key that was locked first. Without locks, the primary is the first key that will get an exclusive
-lock.
+lock, or a key in a log to which the transaction appends.
 
 *Batches* hold the keys of one region, in order. A batch is closed when it exceeds `BATCH_BYTES`, so entries are never
 split.
@@ -337,6 +337,7 @@ class CommitParams:
     secondaries: Sequence[bytes] = ()
     makes_readers_wait: bool = False
     """Whether readers must wait instead of pushing the commit timestamp, which would need a new check of the reads."""
+    has_log_entries: bool = False
     has_quick_beat: bool = False
     """Whether the locks promise a quick heartbeat; see `locks.decisions`."""
     takes_over_locks: bool = False
@@ -352,7 +353,9 @@ def needs_quick_beat(params: CommitParams, options: TxnOptions) -> bool:
     """Return True if the commit's locks block readers, and so should expire soon if the client dies."""
     if options.lock_ttl_ms is not None:
         return False
-    return options.isolation == "serializable" or (params.is_async_commit and params.is_pessimistic)
+    if options.isolation == "serializable" or params.has_log_entries:
+        return True
+    return params.is_async_commit and params.is_pessimistic
 
 
 def prewrite_request(params: CommitParams, batch: Sequence[Mutation], txn_size: int) -> kvrpcpb.PrewriteRequest:

@@ -39,7 +39,13 @@ from pytikv.client.txn.backend.interface import RequestContext, TxnBackend
 from pytikv.client.txn.backend.key_batches import COMMITTER_CONCURRENCY
 from pytikv.client.txn.backend.key_errors import key_error, locks_met, refused_entry
 from pytikv.client.txn.backend.sizes import batches
-from pytikv.client.txn.locks.decisions import BASE_TTL_MS, group_locks, has_time_to_look_again, longest_pause_s
+from pytikv.client.txn.locks.decisions import (
+    BASE_TTL_MS,
+    QUICK_PERIOD_S,
+    group_locks,
+    has_time_to_look_again,
+    longest_pause_s,
+)
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.serializable.range_lock_keys import STAND_IN_SUFFIX
 from pytikv.client.txn.writes.plan import (
@@ -64,7 +70,7 @@ from pytikv.types import Timestamp
 
 
 class MustWithdraw(WriteConflict):
-    """The commit must release its locks before it waits for a pessimistic lock; see `coordinator`. Internal."""
+    """The commit must release its locks before it goes on waiting for a lock; see `coordinator`. Internal."""
 
 
 @dataclasses.dataclass(slots=True, eq=False)
@@ -247,6 +253,9 @@ class Prewrite:
             raise _refused_takeover(self.backend, errors[0], params)
         is_pessimistic = params.is_pessimistic
         may_withdraw = self.is_divided and not is_pessimistic
+        has_waited_long = call.backoffer.total_slept_s > QUICK_PERIOD_S
+        if may_withdraw and params.has_log_entries and has_waited_long and errors[0].HasField("locked"):
+            raise MustWithdraw("the locks of a waiting commit hold up the readers of a log", start_ts=params.start_ts)
         await settle_locks(
             self.backend,
             errors,
