@@ -397,6 +397,24 @@ async def test_an_idle_follower_polls_ten_times_a_second_and_writes_once(node):
 
 
 @simulated
+async def test_a_follower_that_has_caught_up_pauses_after_a_slow_poll_too(node):
+    began_at, writer = [], other_client(node)
+
+    async def slowly(name):
+        began_at.append(node.rt.now())
+        await node.rt.sleep(0.1)
+
+    entries = EVENTS.follow(client_of(node, slowly))
+    await append_all(writer, b"first")
+    await anext(entries)
+    ended_at = node.rt.now()
+    began_at.clear()
+    await append_all(writer, b"second")
+    assert await anext(entries) == (2, b"second")
+    assert began_at[0] - ended_at == pytest.approx(pattern._BUSY_POLL_S)
+
+
+@simulated
 async def test_followers_get_entries_within_a_tenth_of_a_second(node):
     async def write(db):
         for _ in range(40):

@@ -204,16 +204,16 @@ class _Follower:
             pause_s = min(self._poll_at, current_deadline() or math.inf) - rt.now()
             if pause_s > 0:
                 await rt.sleep(pause_s)
-            began = rt.now()
             log = await self._poll()
             if log.head.last > self._after:
                 break
             self._poll_at = rt.now() + _IDLE_POLL_S
         entries = await _entries(log, self._keys, self._name, self._after, BATCH_ENTRIES, BATCH_BYTES)
         self._after = entries[-1].number
-        # A follower that has caught up lets a batch gather, so that its commits do not slow the writers down.
+        # A follower that has caught up lets a batch gather, because each poll passes all keys that were moved in the
+        # last window. The pause follows the poll, so a busy store, whose polls take longer, gets fewer of them.
         if self._after == log.head.last and not log.head.next_entry:
-            self._poll_at = began + _BUSY_POLL_S
+            self._poll_at = rt.now() + _BUSY_POLL_S
         return entries
 
     async def _poll(self) -> Numbered:
