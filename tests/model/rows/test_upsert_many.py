@@ -8,7 +8,7 @@ import pytest
 
 from pytikv.model import Ref, ReferenceViolation, RowError, Sequence, Table, UniqueViolation
 from tests.model.queries.conftest import db, new_prefix
-from tests.support.crowds import in_simulation, sim
+from tests.support.crowds import TRIP_S, in_simulation, sim
 
 __all__ = ["db", "new_prefix", "sim"]
 
@@ -77,3 +77,16 @@ async def test_requests_do_not_grow_with_the_records_and_only_new_rows_take_ids(
     assert [user.id for user in stored] == [id for old in range(1, 21) for id in (old, 20 + old)]
     await users.upsert_many(db, [*stored, User("last", id=99)])
     assert sim.requests() == {"KvBatchGet": 1, "KvPrewrite": 1}
+
+
+@pytest.mark.parametrize("mode", MODES, ids=str)
+@in_simulation
+async def test_round_trips_do_not_grow_with_the_records(sim, mode):
+    db, users = await sim.connect(), Table("user", User, key="id", unique=["email"])
+    await users.put(db, User("first", id=0))
+    seconds = []
+    for ids in (range(1, 4), range(4, 34)):
+        async with db.begin(**mode) as txn:
+            records = [User(str(id), id=id) for id in ids]
+            seconds.append(await sim.seconds_of(users.upsert_many(txn, records, by="email", update=["visits"])))
+    assert round(seconds[1] / TRIP_S) <= round(seconds[0] / TRIP_S)

@@ -227,8 +227,13 @@ class Upsert[R]:
     ) -> dict[_Target[R], R]:
         """Update the rows that have the unique values of `targets`, and return their records."""
         rows, txn = self._rows, pending.txn
+        # With read committed, each lookup of an index takes a timestamp.
+        built: dict[tuple[str, ...], IndexSchema] = {}
         for target in targets:
-            index = await built_index(txn, rows, target.indexes)
+            names = tuple(index.name for index in target.indexes)
+            if names not in built:
+                built[names] = await built_index(txn, rows, target.indexes)
+            index = built[names]
             target.indexes = [index]
             target.entry_keys = unique_keys(rows, self._types, index, self._values_in(index, target.record))
         await self._read_first(pending, insert, [key for target in targets for key in target.entry_keys], [])
