@@ -213,6 +213,22 @@ def test_a_repeated_extension_does_not_replace_the_field_of_its_name(db, tmp_pat
     }
 
 
+def test_a_message_that_is_too_deep_through_its_extensions_is_refused(db):
+    file = descriptor_pb2.FileDescriptorProto(name="deep.proto")
+    row = file.message_type.add(name="Row", extension_range=[{"start": 100, "end": 200}])
+    row.field.add(name="id", number=1, type="TYPE_INT64", label="LABEL_OPTIONAL")
+    file.extension.add(name="more", number=100, type_name=".Row", label="LABEL_OPTIONAL", extendee=".Row")
+    pool = descriptor_pool.DescriptorPool()
+    pool.Add(file)
+    table = Table("deep", message_factory.GetMessageClass(pool.FindMessageTypeByName("Row")), key="id")
+    last = record = table.cls(id=1)
+    for _ in range(101):
+        last = last.Extensions[pool.FindExtensionByName("more")]
+    last.SetInParent()
+    with pytest.raises(RowError, match="nested too deeply"):
+        table.put(db, record)
+
+
 @each_format
 def test_an_extension_that_is_not_imported_is_refused(db, tmp_path, extended, suffix):
     with pytest.raises(RowError, match="unknown extension with the number 100"):

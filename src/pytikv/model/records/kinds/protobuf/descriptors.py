@@ -57,6 +57,9 @@ def may_hold_times(described: Any) -> bool:
 def is_recursive(described: Any) -> bool:
     """Return True if a type of message, or one within it, can contain itself, as a `Struct` can."""
     nested = {one: {field.message_type for field in one.fields} - {None} for one in reachable_messages(described)}
+    # An extension can have any type.
+    if any(one.extension_ranges for one in nested):
+        return True
     try:
         graphlib.TopologicalSorter(nested).prepare()
     except graphlib.CycleError:
