@@ -1,5 +1,6 @@
 """The example for Django, Flask and Celery: its own tests, and its guide's commands on real servers and workers."""
 
+import collections
 import contextlib
 import os
 import re
@@ -27,10 +28,14 @@ GUIDE = (ROOT / "docs" / "howto" / "django-flask-celery.md").read_text()
 PATIENCE_S = 120
 
 LOCAL_BROKER = """
+import os
+
+from celery.signals import worker_process_init
 from polls.tasks import app, close_poll
 
 folders = dict.fromkeys(["data_folder_in", "data_folder_out", "control_folder"], "broker")
 app.conf.update(broker_url="filesystem://", broker_transport_options=folders | {"polling_interval": 0.05})
+worker_process_init.connect(lambda **_: os.write(2, b"child has started\\n"), weak=False)
 """
 
 
@@ -163,7 +168,11 @@ for _ in range(6):
     arguments = [word.replace("polls.tasks", "local_broker") for word in command_with("prefork")]
     with running(folder, url, [*arguments, "--loglevel=info", "--max-tasks-per-child=2"]) as output:
         until(lambda: output().count("succeeded") == 6, PATIENCE_S)
-        assert len(set(re.findall(r"ForkPoolWorker-\d+(?=.*succeeded)", output()))) >= 3
+        tasks = collections.Counter(re.findall(r"ForkPoolWorker-\d+(?=.*succeeded)", output()))
+        assert len(tasks) >= 3
+        # Celery's shutdown can hang while it replaces a child that has run its last task.
+        replaced = list(tasks.values()).count(2)
+        until(lambda: output().count("child has started") == 2 + replaced, PATIENCE_S)
         assert "Retry" not in output()
     with pytikv.TransactionClient.connect(url) as db:
         assert [poll["is_open"] for poll in Table.reflect(db, "poll").select().iter(db)] == [False] * 6
