@@ -12,10 +12,14 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Generator, Iterable, Iterator, Mapping
+from functools import partial
 from itertools import islice
 from typing import Any, Final
 
 from pytikv.client.arguments import prefix_to_delete
+from pytikv.client.handover import put_all
+from pytikv.client.txn.for_tables.access import write_all
+from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import ServerError, TikvError
 
 type Steps[T] = Generator[Any, Any, T]
@@ -173,7 +177,12 @@ class TxnStore(Store):
 
     def load(self, pairs: Iterable[tuple[bytes, bytes]]) -> Steps[None]:
         for batch in _batches(pairs):
-            yield from self.change({}, batch)
+            yield from self.transact(partial(_write_unchecked, batch))
+
+
+def _write_unchecked(pairs: Mapping[bytes, bytes], txn: Any) -> Steps[None]:
+    """Write pairs that may include the catalog row of a table, which `put` refuses."""
+    yield write_all(txn, pairs) if isinstance(txn, AsyncTransaction) else put_all(txn, pairs)
 
 
 def _batches(pairs: Iterable[tuple[bytes, bytes]]) -> Iterator[dict[bytes, bytes]]:
