@@ -154,7 +154,9 @@ class Test(Condition):
         return True if self.is_equality and None in operands else None
 
     def compared_paths(self) -> list[Path]:
-        return [self.path] if any(one.value is not None for one in self.operands) else []
+        # A function of a wrapper looks into it, whatever its result is compared with.
+        is_compared = self.path.is_in_wrapper or any(one.value is not None for one in self.operands)
+        return [self.path] if is_compared else []
 
 
 def _has_plain_document(type_: Type, value: Any) -> bool:
