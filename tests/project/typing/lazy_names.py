@@ -23,5 +23,5 @@ def misspelt() -> None:
 
 def of_other_libraries(db: pytikv.TransactionClient, txn: pytikv.Transaction) -> None:
     print(pytikv.Table)  # type: ignore[attr-defined]  # pyright: ignore[reportAttributeAccessIssue]
-    print(db.put)  # type: ignore[attr-defined]  # pyright: ignore[reportAttributeAccessIssue]
+    print(db.set)  # type: ignore[attr-defined]  # pyright: ignore[reportAttributeAccessIssue]
     print(txn.set)  # type: ignore[attr-defined]  # pyright: ignore[reportAttributeAccessIssue]

@@ -182,7 +182,10 @@ class TxnStore(Store):
 
 def _write_unchecked(pairs: Mapping[bytes, bytes], txn: Any) -> Steps[None]:
     """Write pairs that may include the catalog row of a table, which `put` refuses."""
-    yield write_all(txn, pairs) if isinstance(txn, AsyncTransaction) else put_all(txn, pairs)
+    if isinstance(txn, AsyncTransaction):
+        yield write_all(txn, pairs)
+    else:
+        put_all(txn, pairs)
 
 
 def _batches(pairs: Iterable[tuple[bytes, bytes]]) -> Iterator[dict[bytes, bytes]]:
