@@ -10,6 +10,7 @@ import dataclasses
 import json
 import math
 import operator
+import re
 from collections import Counter
 from collections.abc import Callable
 from datetime import timedelta
@@ -41,6 +42,7 @@ from tests.application.record_kinds.fields import (
 )
 from tests.application.record_kinds.reference import Inapplicable, Index, Model, Refused, Row, Rule, leaves
 
+_WRAPPER_TEXT = re.compile(r'\{"value":"[^"]*"\}')
 _WRONG_SHARE = 0.15
 _HUGE = {"float": 1e39, "Duration": timedelta(days=4_000_000)}
 _FORMATS = ("csv", "jsonl", "parquet")
@@ -703,7 +705,7 @@ def _without_null_unions(type_: Type, value: Any) -> Any:
 
 def _refuse_ambiguous_cells(model: Model, values: Row) -> None:
     for name, value in values.items():
-        if model.row.fields[name].is_wrapped and isinstance(value, str) and value.startswith('{"value":'):
+        if model.row.fields[name].is_wrapped and isinstance(value, str) and _WRAPPER_TEXT.fullmatch(value):
             model.refuse_by_limit("wrappers in cells")
 
 
