@@ -189,3 +189,4 @@ nav:
           - decisions/0021-references.md
           - decisions/0022-stored-schemas.md
           - decisions/0023-retries.md
+          - decisions/0024-readers-number-the-log.md

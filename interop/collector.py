@@ -221,7 +221,7 @@ def _check_transaction(spans: Spans, outer: str) -> None:
     prewrite = _named(children, "tikvpb.Tikv/KvPrewrite")
     assert prewrite["kind"] == 3, prewrite["kind"]
     assert prewrite["attributes"]["rpc.system.name"] == "grpc", prewrite["attributes"]
-    assert prewrite["attributes"]["rpc.response.status_code"] == "OK", prewrite["attributes"]
+    assert prewrite["attributes"]["rpc.status_code"] == "OK", prewrite["attributes"]
     assert prewrite["attributes"]["tikv.region_id"] == attributes["tikv.region_id"], prewrite["attributes"]
 
 

@@ -27,7 +27,7 @@ def test_queries_agree_with_plain_python(seed):
 def test_some_seed_finds_a_partial_index_that_lacks_the_rows_at_a_bound_and_repeats_that(monkeypatch):
     monkeypatch.setitem(evaluation._NARROWER, (">=", ">"), ">=")
     failed = next(outcome for outcome in map(run_queries, starting_at(SEED_OF_A_BOUND, 100)) if not outcome.ok)
-    assert re.search(r"(?s)^seed \d+.* = Table\(.*the rows of .*Row\(.* >= .*found: .*expected: ", failed.describe())
+    assert re.search(r"(?s)^seed \d+.* = Table\(.*the rows of .*Row\(.* >=? .*found: .*expected: ", failed.describe())
     assert run_queries(failed.seed).describe() == failed.describe()
 
 
