@@ -16,6 +16,7 @@ from pytikv.calls.context import NOBODY
 from pytikv.calls.current import context, current_context, current_deadline, deadline, end_of_call, seconds_of_call
 from pytikv.calls.outcome import count_writes, may_retry, settle
 from pytikv.client.arguments import check_count, check_seconds
+from pytikv.client.resilience.admission import gather_parts
 from pytikv.client.txn.blocking.client import Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import (
@@ -458,7 +459,7 @@ class Committer:
             moments = txn.start_ts, error.conflict_commit_ts or None
             with contextlib.suppress(TikvError), deadline(self._max_delay_s):
                 reads = [snapshot_at(backend_of(txn), ts).batch_get(shared) for ts in moments]
-                before, after = await self._rt.gather(*reads)
+                before, after = await gather_parts(self._rt, *reads)
                 changed = [key for key in shared if before.get(key) != after.get(key)]
         if changed:
             # The retry waits for this key and locks it.

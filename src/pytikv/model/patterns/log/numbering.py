@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 
 from pytikv.calls.current import current_deadline, deadline, seconds_of_call
 from pytikv.calls.outcome import uncounted
+from pytikv.client.resilience.admission import gather_parts
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader, run_alone, scan_all, scan_pages, snapshot_at, write_all
 from pytikv.client.txn.reads.restores import restore_state
@@ -194,7 +195,7 @@ class Numbering:
         keys, own_id, ts = self._keys, self._backend.cluster_id, int(txn.start_ts)
         self._began_ts = self._began_ts or ts
         view = snapshot_at(self._backend, ts)
-        found: list[Any] = await self._backend.rt.gather(self._restore_state(view), view.get(keys.head))
+        found: list[Any] = await gather_parts(self._backend.rt, self._restore_state(view), view.get(keys.head))
         (is_standby, restored_ts), value = found
         stored = Head() if value is None else Head(*decode(value))
         head = stored
