@@ -171,10 +171,17 @@ def test_sleep_takes_its_time(harness: Any) -> None:
 
 def test_sleep_of_zero_lets_others_run(harness: Any) -> None:
     async def scenario(rt: Any) -> None:
-        flag: list[int] = []
-        rt.call_at(rt.now() + 0.005, lambda: flag.append(1))
-        while not flag:
-            await rt.sleep(0.0005)
+        order: list[str] = []
+
+        async def yielding() -> None:
+            await rt.sleep(0)
+            order.append("yielding")
+
+        async def other() -> None:
+            order.append("other")
+
+        await rt.gather(yielding(), other())
+        assert order == ["other", "yielding"]
 
     harness.run(scenario)
 

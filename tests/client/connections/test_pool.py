@@ -539,9 +539,13 @@ def test_abandon(fakes, with_pool) -> None:
     address = fakes.cluster().endpoints[0]
 
     async def main(rt, pool) -> None:
-        await ask(rt, await pool.channel(address, rt.now() + 20))
+        channel = await pool.channel(address, rt.now() + 20)
+        await ask(rt, channel)
         pool.abandon()
-        await rt.sleep(0)
+        with pytest.raises(ClientClosed):
+            await pool.channel("127.0.0.1:1", rt.now() + 20)
+        # A leased channel stays open until its call ends.
+        assert channel.usable == rt.exclusive_connections
 
     with_pool(main)
 
