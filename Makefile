@@ -176,7 +176,8 @@ type: $(HAS)-test $(HAS)-type ## Run mypy --strict and pyright, also on the exam
 	$(BIN)/pyright
 	$(BIN)/pyright --project tests/project/typing
 
-sim: $(HAS)-test ## Run simulations with faults (SEEDS=1000, ARGS="--kind app --cpu-seconds 60")
+sim: $(HAS)-test ## Run the tests that are marked sim, and simulations with faults (only these: SEEDS=1000, ARGS="--kind app --cpu-seconds 60")
+	$(if $(SEEDS)$(strip $(ARGS)),,$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal --long --sim -m sim)
 	$(BIN)/python -m tests.simulate $(if $(SEEDS),--seeds $(SEEDS)) $(ARGS)
 
 mutate: ## Plant faults in the source and report those that no test notices (SEED=1, FAULTS=100)

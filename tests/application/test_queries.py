@@ -9,13 +9,14 @@ from pytikv.tools.simulation import simulate
 from tests.application import query_runs
 from tests.application.query_runs import run_queries
 from tests.simulate import KINDS, RATES
+from tests.support.cases import seed_cases
 from tests.support.seed_order import starting_at
 
 SEED_OF_A_BOUND = 5
 
 
 @pytest.mark.long(after=2)
-@pytest.mark.parametrize("seed", range(9))
+@pytest.mark.parametrize("seed", seed_cases(9, in_ci=3))
 def test_queries_agree_with_plain_python(seed):
     outcome = run_queries(seed)
     assert outcome.ok, outcome.describe()
@@ -23,6 +24,7 @@ def test_queries_agree_with_plain_python(seed):
     assert outcome.counts()["compared"] > max(200, 6 * outcome.counts().get("without a path", 0))
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_some_seed_finds_a_partial_index_that_lacks_the_rows_at_a_bound_and_repeats_that(monkeypatch):
     monkeypatch.setitem(evaluation._NARROWER, (">=", ">"), ">=")

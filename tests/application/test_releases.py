@@ -3,6 +3,7 @@
 import asyncio
 import dataclasses
 import itertools
+import re
 from unittest import mock
 
 import pytest
@@ -36,7 +37,7 @@ def test_deployments_agree_with_the_truth(faults, tables):
     assert outcome.ok, outcome.describe()
 
 
-@pytest.mark.parametrize("number", [28, 57])
+@pytest.mark.parametrize("number", [28, pytest.param(57, marks=pytest.mark.sim)])
 def test_an_application_goes_on_after_restores(number, tmp_path):
     app = asyncio.run(run_with_restores(seed_with_releases(number), tmp_path))
     assert app.counts["restores"]
@@ -60,6 +61,7 @@ def _has_erasing_puts(draw):
     return draw.has("automatic schemas") and not keeps_fields
 
 
+@pytest.mark.sim
 def test_some_seed_finds_a_new_field_that_is_written_before_the_old_leases_end(monkeypatch):
     monkeypatch.setattr(_BoundRules, "_writes_new_fields", lambda *_: False)
     seeds = (seed for seed in starting_at(32, 500) if _has_erasing_puts(Draw(seed, "world", DEPLOYMENTS)))
@@ -67,6 +69,7 @@ def test_some_seed_finds_a_new_field_that_is_written_before_the_old_leases_end(m
     assert isinstance(failed.error, Disagreement), failed.describe()
 
 
+@pytest.mark.sim
 @pytest.mark.parametrize("hook", [OmittedFields, Validation])
 def test_some_seed_finds_writes_that_ignore_the_stored_schema(monkeypatch, hook):
     monkeypatch.setattr(hook, "revise", lambda *_: None)
@@ -81,6 +84,7 @@ def test_an_operator_converts_the_rows_again_after_an_interrupted_stopped_run():
     assert outcome.ok, outcome.describe()
 
 
+@pytest.mark.sim
 @pytest.mark.parametrize(
     ("module", "guard", "complaint"),
     [
@@ -94,8 +98,10 @@ def test_some_seed_finds_a_stopped_run_that_ignores_its_interruption(monkeypatch
     assert complaint in str(failed.error), failed.describe()
 
 
+@pytest.mark.sim
 def test_some_seed_finds_an_interrupted_backfill_that_starts_again(monkeypatch):
     numbers = itertools.count()
     monkeypatch.setattr(backfills, "_job_name", lambda job: f"job{next(numbers)}")
     failed = next(outcome for outcome in map(run_with_migrations, starting_at(39, 250)) if not outcome.ok)
-    assert "wrongly_changed" in str(failed.error), failed.describe()
+    # A backfill that has lost its progress converts rows twice, and misses the writes to rows that it has converted.
+    assert re.search("wrongly_changed|a converted row was written", str(failed.error)), failed.describe()

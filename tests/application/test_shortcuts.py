@@ -147,6 +147,7 @@ def scanned_rows_are_kept_under_the_next_key(monkeypatch):
     monkeypatch.setattr(SnapshotReader, "keep", shift)
 
 
+@pytest.mark.sim
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("plant", "kind", "seed"),

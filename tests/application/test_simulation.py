@@ -60,6 +60,7 @@ def test_a_log_agrees_with_the_commits(faults, clients):
     assert outcome.counts()["log entries"] > 5
 
 
+@pytest.mark.sim
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("owner", "name", "fault", "message"),
@@ -93,6 +94,7 @@ def test_a_seed_repeats_its_run(kind):
     assert list(first.history_lines()) == list(second.history_lines())
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_some_seed_finds_a_range_that_is_kept_only_by_a_losing_path(monkeypatch):
     def fold_into_the_page(room, page, is_void):
@@ -108,6 +110,7 @@ def test_some_seed_finds_a_range_that_is_kept_only_by_a_losing_path(monkeypatch)
     assert text.count("start_ts") <= 5 < len(failed.history)
 
 
+@pytest.mark.sim
 @pytest.mark.long
 @pytest.mark.usefixtures("short_runs")
 def test_some_seed_finds_a_commit_that_silently_rolls_back(monkeypatch):

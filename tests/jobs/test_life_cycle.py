@@ -26,6 +26,7 @@ from pytikv.model.transfer.export import export_steps
 from pytikv.model.transfer.load import parallel_load
 from tests.jobs.counting import call, stored_jobs
 from tests.jobs.order_jobs import elsewhere
+from tests.support.cases import seed_cases
 
 IDS = list(range(12))
 NOON = datetime(2027, 1, 1, 12, tzinfo=UTC)
@@ -314,7 +315,7 @@ def try_call(kind, events, pool):
 
 @pytest.mark.long
 @pytest.mark.parametrize("make", KINDS)
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seed_cases(3, in_ci=1))
 def test_a_job_is_right_however_it_is_restarted(db, tmp_path, make, seed):
     rng = random.Random(f"{make.__name__} {seed}")
     kind = make(db, tmp_path, rng)

@@ -13,6 +13,7 @@ from tests.support.paths import ROOT
 
 SAMPLE = """
 import pytest
+from tests.support.cases import seed_cases
 
 @pytest.fixture(params=["x", "y"])
 def store(): ...
@@ -36,6 +37,12 @@ def test_partly_long(digit): ...
 
 @pytest.mark.parametrize("digit", [pytest.param("1", marks=pytest.mark.long)])
 def test_only_long_cases(digit): ...
+
+@pytest.mark.parametrize("seed", seed_cases(2, in_ci=1))
+def test_seeds(seed): ...
+
+@pytest.mark.sim
+def test_checker(): ...
 """
 
 LOGGING_SAMPLE = """
@@ -104,11 +111,12 @@ def test_quick_and_long_cases_complement_each_other(tmp_path):
     quick, long, narrowed = collected(), collected("--long", "-mlong"), collected("-ktest")
     assert quick == [
         *("product[1-a]", "product[2-b]", "product[3-a]"),
-        *("first[x]", "first[y]", "second[x]", "third[y]", "partly_long[1]"),
+        *("first[x]", "first[y]", "second[x]", "third[y]", "partly_long[1]", "seeds[0]"),
     ]
-    assert len({*quick, *long}) == 17
+    assert len({*quick, *long}) == 18
+    assert collected("--long", "--sim", "-msim") == ["seeds[1]", "checker"]
     assert set(quick) & set(long) == {"partly_long[1]"}
-    assert len(narrowed) == 13
+    assert len(narrowed) == 14
     assert collected("--lf") == narrowed
 
 

@@ -22,6 +22,11 @@ def in_turn(*columns: Collection[Any]) -> list[Any]:
     ]
 
 
+def seed_cases(count: int, *, in_ci: int) -> list[Any]:
+    """Return the first `count` seeds. Those after the first `in_ci` run only in `make sim`."""
+    return [pytest.param(seed, marks=pytest.mark.sim if seed >= in_ci else ()) for seed in range(count)]
+
+
 def only(fixture: str, *params: Any) -> pytest.MarkDecorator:
     """Run a test with just these parameters of a fixture."""
     return pytest.mark.parametrize(fixture, params, indirect=True)

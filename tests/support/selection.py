@@ -1,6 +1,7 @@
 """A pytest plugin that decides which tests run.
 
 * `make test` runs those without the mark `long`, and `make test-long` the others.
+* Both leave out the tests with the mark `sim`. `make sim` passes `--sim` to run them.
 * `make test-tikv` passes `--pytikv-binaries`. It runs every test that gets its store from `tests/support/places.py` or
   from the fixtures of pytikv's plugin, unless the test has the mark `own_server`. Of the long tests, it runs only
   those with `long(on_tikv=True)`, unless it gets `--long`.
@@ -29,6 +30,7 @@ _FIXTURE_VALUES = pytest.StashKey[list[tuple[str, int]]]()
 """The values of fixtures in the quick cases of a file so far, each as a name and a position."""
 _MARKS = {
     "long(after=0)": "a fault run, a simulation or another slow test. Without --long, only the first `after` cases run",
+    "sim": "tests a checker or a benchmark, or is a further seed of a simulation. It runs only with --sim",
     "own_server(reason)": "reaches into pytikv's own store or would crash TiKV, so it does not run on real TiKV",
     "real_server": "runs only on real TiKV",
 }
@@ -36,6 +38,7 @@ _MARKS = {
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--long", action="store_true", help="also run the tests that are marked long")
+    parser.addoption("--sim", action="store_true", help="also run the tests that are marked sim")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -72,6 +75,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> Iterator[None]:
     outer = list(test.parent.iter_markers())
     marks = [_long_mark([*test.own_markers, *case.marks, *outer]) for case in cases]
     quick = [case for number, case in enumerate(cases) if not _is_long(marks[number], number)]
+    quick = [case for case in quick if all(mark.name != "sim" for mark in case.marks)]
     needed = _cases_for_each_value(metafunc, quick)
     if metafunc.config.getoption("--long"):
         for case in quick:
@@ -122,6 +126,8 @@ def _fixtures_with_values(metafunc: pytest.Metafunc) -> set[str]:
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     too_long = set() if config.getoption("--long") else _long_cases(items, config)
+    if not config.getoption("--sim"):
+        too_long |= {item for item in items if item.get_closest_marker("sim")}
     wanted = {item: item not in too_long and _suits_the_servers(item, config) for item in items}
     config.hook.pytest_deselected(items=[item for item in items if not wanted[item]])
     items[:] = [item for item in items if wanted[item]]

@@ -30,6 +30,7 @@ def test_all_variants_agree_with_plain_python(seed):
     assert outcome.counts()["compared"] > 2 * outcome.counts()["refused as expected"]
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_a_fault_is_found_and_shrunk_to_a_program_that_shows_it(monkeypatch, capsys):
     monkeypatch.setattr(Column, "__ne__", Column.__eq__)
@@ -50,6 +51,7 @@ def _is_wrong_count_or_keys(finding):
     return finding.verdict == "wrong" and step is not None and step.source.endswith(("count(db)", "('id').all(db)"))
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_a_refusal_fails_the_test_unless_it_is_documented(monkeypatch):
     monkeypatch.setitem(limits.documented_limits(), "covering", [])

@@ -216,7 +216,7 @@ def test_guarantees_hold_under_faults(work: type[Work]) -> None:
     faults: dict[str, int] = {}
     achieved = 0
     # With many seeds, the faults let no holder of a lease write anything.
-    for seed in range(6 if work is Leased else 3):
+    for seed in range(10 if work is Leased else 3):
         done = work()
         for name, count in run(seed, done).items():
             faults[name] = faults.get(name, 0) + count
@@ -276,6 +276,7 @@ def block_taken_again(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(IdBlocks, "_reserve", fetch)
 
 
+@pytest.mark.sim
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("plant", "work"),

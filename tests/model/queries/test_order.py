@@ -17,6 +17,7 @@ from pytikv.errors import WrongType
 from pytikv.model import CursorError, Desc, Index, RowError, Table
 from pytikv.model.queries.planning.planner import MAX_SHAPES
 from tests.model.select.chains import all_pages
+from tests.support.cases import seed_cases
 
 
 @dataclasses.dataclass
@@ -111,7 +112,7 @@ def filled(db, prefix, rows, **declared):
 
 
 @pytest.mark.long(after=2)
-@pytest.mark.parametrize("seed", range(7))
+@pytest.mark.parametrize("seed", seed_cases(7, in_ci=3))
 def test_ordered_queries_match_sorted_lists(db, new_prefix, seed):
     rng = random.Random(seed)
     declared, orders = some_declaration(rng), some_orders(rng)

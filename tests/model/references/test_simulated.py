@@ -11,6 +11,7 @@ from pytikv.client.resilience.admission import gather_parts
 from pytikv.codec.tuples import encode
 from pytikv.model import Ref, ReferenceViolation, Table
 from pytikv.model.references import cascade, guards
+from tests.support.cases import seed_cases
 from tests.support.model_simulation import Work, run
 from tests.support.racing_references import RacingReferences, Row
 from tests.support.round_trips import TRIP_S, simulate, trips_of
@@ -34,7 +35,7 @@ class Racing(Work):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", seed_cases(12, in_ci=3))
 def test_no_snapshot_has_an_orphan_under_faults(seed):
     work = Racing()
     assert run(seed, work, gc=False, clients=5)
@@ -65,6 +66,7 @@ def test_no_snapshot_has_an_orphan():
     assert outcomes["WriteConflict"]
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_the_judge_notices_a_delete_that_takes_no_guards(monkeypatch):
     monkeypatch.setattr(cascade, "all_guards", lambda marks, spread: [])

@@ -16,6 +16,7 @@ from pytikv.errors import CommitUndetermined, KeyExists, TikvError
 from pytikv.model import Index, Table, UniqueViolation
 from pytikv.model.rows.changes import Write
 from pytikv.testing.sim import SimRuntime
+from tests.support.cases import seed_cases
 from tests.support.model_simulation import Work, run
 
 SEEDS = range(8)
@@ -148,7 +149,7 @@ class Changing(Seats):
 
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize("pessimistic", [False, True])
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seed_cases(3, in_ci=1))
 def test_a_unique_value_is_given_only_once(seed: int, pessimistic: bool) -> None:
     work = Claiming(pessimistic=pessimistic, shards=seed % 2 * 3)
     run(seed, work)
@@ -157,13 +158,14 @@ def test_a_unique_value_is_given_only_once(seed: int, pessimistic: bool) -> None
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seed_cases(3, in_ci=1))
 def test_rows_match_their_entries(seed: int) -> None:
     work = Changing(shards=seed % 2 * 3)
     run(104 + seed, work)
     assert work.done >= 5
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_some_seed_finds_missing_checks_of_unique_values(monkeypatch: pytest.MonkeyPatch) -> None:
     """The planted mistake: writers treat every existing entry as their own."""

@@ -269,6 +269,7 @@ def test_indexes_are_right_or_refused_under_faults():
     assert not any(work.wrong for work in runs)
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_some_seed_finds_a_change_that_does_not_wait(monkeypatch):
     async def hurry(self, backend, step=None):

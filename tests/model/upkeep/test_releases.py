@@ -17,6 +17,7 @@ import pytest
 import pytikv
 from pytikv.model import Desc, Index, RowError, SchemaError, Table, UniqueViolation, columns
 from pytikv.model.storage import registry
+from tests.support.cases import seed_cases
 
 Row = dict[str, Any]
 
@@ -125,7 +126,7 @@ class Release:
 
 
 @pytest.mark.long(after=2)
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", seed_cases(5, in_ci=2))
 def test_releases(new_place, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rng = random.Random(seed)
     rows: dict[int, Row] = {}

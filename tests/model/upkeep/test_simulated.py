@@ -337,6 +337,7 @@ def writers_that_do_not_keep_the_index(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(IndirectEncoder, "with_entries", without_email(IndirectEncoder.with_entries))
 
 
+@pytest.mark.sim
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("plant", "first_seed"),

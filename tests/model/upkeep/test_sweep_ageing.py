@@ -14,6 +14,7 @@ from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.walk import Pace
 from pytikv.model.upkeep.sweep import Sweep, Unattended
 from pytikv.types import Timestamp
+from tests.support.cases import seed_cases
 from tests.support.deleted_keys import skipped
 from tests.support.direct_writes import write_pairs
 from tests.support.expiry import Login, at, logins, stored_ids
@@ -115,7 +116,7 @@ def test_a_sweeper_continues_at_the_position_of_another(skipped):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", seed_cases(6, in_ci=2))
 def test_generated_histories(db, at, skipped, seed):
     rng, options = random.Random(seed), LAYOUTS[seed % 3]
     # Only a view, which omits a field, may write without the stored expiry.

@@ -41,6 +41,7 @@ def unoptimized_builds(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("GOFLAGS", flags, prepend=" ")
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_both_workers_do_the_same_work(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.syspath_prepend(str(ROOT / "benchmarks"))
@@ -58,6 +59,7 @@ def test_both_workers_do_the_same_work(monkeypatch: pytest.MonkeyPatch) -> None:
                 assert {kind: requests.get(kind, 0) for kind in expected} == expected, (worker.name, case)
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_the_benchmark_for_tikv_runs_on_a_url_and_deletes_its_keys(new_place) -> None:
     url = new_place("served v1").url

@@ -25,6 +25,7 @@ def keys_left(url: str) -> list[object]:
         return list(db.snapshot().scan_prefix(b"bench_", limit=1))
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_the_log_is_followed_on_a_url_and_its_keys_are_deleted(benchmark_module, capsys, new_place) -> None:
     url = new_place("served v1").url
@@ -43,6 +44,7 @@ def test_a_simulated_crowd_is_served(benchmark_module, capsys) -> None:
         assert (alone["attempts"], alone["of one worker's rate"]) == ("1.00", "100 %")
 
 
+@pytest.mark.sim
 @pytest.mark.long
 @pytest.mark.parametrize("kind", [[], ["--threads"]], ids=["tasks", "threads"])
 def test_a_crowd_runs_on_a_url_and_deletes_its_keys(benchmark_module, capsys, new_place, kind) -> None:
@@ -119,6 +121,7 @@ def test_simulated_tpcc_commits_under_each_isolation(benchmark_module, capsys) -
     assert all(int(row["commits a second"]) > 0 for row in rows.values())
 
 
+@pytest.mark.sim
 @pytest.mark.long
 @pytest.mark.process
 @pytest.mark.parametrize("is_simulated", [True, False], ids=["simulated", "served"])
@@ -133,6 +136,7 @@ def test_tpcc_runs_beside_postgresql(benchmark_module, capsys, new_place, is_sim
     assert is_simulated or keys_left(store) == []
 
 
+@pytest.mark.sim
 @pytest.mark.long
 @pytest.mark.process
 def test_tpcc_delays_the_links_to_pd_and_the_store(benchmark_module, capsys) -> None:
@@ -153,6 +157,7 @@ def test_tpcc_refuses_a_delay_that_it_cannot_add(benchmark_module, capsys, argum
     assert "error: --delay-ms" in capsys.readouterr().err
 
 
+@pytest.mark.sim
 @pytest.mark.long
 @pytest.mark.process
 def test_the_cost_of_tpcc_is_counted(benchmark_module, capsys, new_place) -> None:
@@ -165,6 +170,7 @@ def test_the_cost_of_tpcc_is_counted(benchmark_module, capsys, new_place) -> Non
     assert keys_left(url) == []
 
 
+@pytest.mark.sim
 @pytest.mark.long
 @pytest.mark.process
 def test_the_cost_of_queries_is_compared(benchmark_module, capsys, new_place, monkeypatch) -> None:

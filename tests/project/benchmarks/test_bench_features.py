@@ -8,7 +8,7 @@ from tests.project.benchmarks.running import benchmark_module, printed_rows
 
 __all__ = ["benchmark_module"]
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.sim]
 
 
 @pytest.mark.parametrize(

@@ -62,6 +62,7 @@ def test_an_acknowledgement_before_the_disk_is_found(monkeypatch: pytest.MonkeyP
     assert found("which only")
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_an_old_terms_entry_committed_by_counting_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     def careless(raft: state.Raft) -> bool:
@@ -73,6 +74,7 @@ def test_an_old_terms_entry_committed_by_counting_is_found(monkeypatch: pytest.M
     assert found("of an older term by counting")
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_a_vote_for_a_shorter_log_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     def always(*_: Any) -> bool:
@@ -82,6 +84,7 @@ def test_a_vote_for_a_shorter_log_is_found(monkeypatch: pytest.MonkeyPatch) -> N
     assert found("without the committed entry")
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_a_lease_read_after_a_pause_is_found() -> None:
     assert found("a read saw entry", RaftOptions(lease_reads=True, pause_chance=0.005))

@@ -79,6 +79,7 @@ def found(message: str, *, first_seed: int = 0, seeds: int = 12, **options: Any)
     return False
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_a_response_before_the_group_commits_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     def at_once(self: Serving, ticket: int, tell: Callable[[StorageError | None], None]) -> None:
@@ -95,6 +96,7 @@ def test_a_response_before_the_group_commits_is_found(monkeypatch: pytest.Monkey
     assert found("confirmed writes are lost", fault_every_seconds=3.0, max_delay_seconds=0.002)
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_two_votes_in_a_term_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
     answer = election.answer_vote
@@ -113,6 +115,7 @@ def test_a_commit_before_a_majority_is_found(monkeypatch: pytest.MonkeyPatch) ->
     assert found("which only")
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_an_old_terms_entry_committed_by_counting_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     def careless(raft: Raft) -> bool:
@@ -125,6 +128,7 @@ def test_an_old_terms_entry_committed_by_counting_is_found(monkeypatch: pytest.M
     assert found("of an older term by counting")
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_a_lease_that_outlasts_a_pause_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Timing, "lease_s", 30.0)
@@ -132,6 +136,7 @@ def test_a_lease_that_outlasts_a_pause_is_found(monkeypatch: pytest.MonkeyPatch)
     assert found("both have a lease", fault_every_seconds=2.0, fault_lasts_seconds=4.0)
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_a_new_leader_that_does_not_ask_pd_for_max_ts_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     async def known(self: TimestampPool, deadline: float) -> int:
@@ -141,6 +146,7 @@ def test_a_new_leader_that_does_not_ask_pd_for_max_ts_is_found(monkeypatch: pyte
     assert found("has max_ts", api_version="2")
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_a_follower_that_applies_before_its_leader_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """A client could read a value at the follower, and then an older one at the leader."""
@@ -155,6 +161,7 @@ def test_a_follower_that_applies_before_its_leader_is_found(monkeypatch: pytest.
     assert found("before its leader", max_delay_seconds=0.002)
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_an_applied_entry_that_is_lost_by_a_restart_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     def hasty(engine: Engine) -> Iterator[PeerLog]:
@@ -168,6 +175,7 @@ def test_an_applied_entry_that_is_lost_by_a_restart_is_found(monkeypatch: pytest
     assert found("differ on stores", first_seed=6, **quick)
 
 
+@pytest.mark.sim
 @pytest.mark.breaks_protocol
 @pytest.mark.long
 def test_a_snapshot_that_overwrites_newer_data_is_found(monkeypatch: pytest.MonkeyPatch) -> None:

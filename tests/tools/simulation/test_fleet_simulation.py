@@ -58,6 +58,7 @@ def first_violation(**fixed: Any) -> str:
     pytest.fail(f"{MUTANT_SEEDS} seeds did not find the mistake")
 
 
+@pytest.mark.sim
 @pytest.mark.long
 @pytest.mark.parametrize("guards", [(("replica_read", "mixed"),), (("hedge_after_ms", 1.0), ("hedge_ratio", 1.0))])
 def test_a_lagging_replica_is_found(monkeypatch: pytest.MonkeyPatch, guards: tuple[tuple[str, Any], ...]) -> None:

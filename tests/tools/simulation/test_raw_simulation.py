@@ -89,6 +89,7 @@ def test_server_that_responds_before_the_flush_is_found() -> None:
     assert "none of these can come next" in first_violation(1, sync=False)
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_server_that_returns_unflushed_data_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """Writes wait for the disk, but reads do not wait for the writes that they see."""
@@ -97,6 +98,7 @@ def test_server_that_returns_unflushed_data_is_found(monkeypatch: pytest.MonkeyP
     assert "get(" in first_violation(SEED_OF_AN_UNFLUSHED_READ)
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_server_that_reads_stale_data_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     rng = random.Random(1)
@@ -112,6 +114,7 @@ def test_server_that_reads_stale_data_is_found(monkeypatch: pytest.MonkeyPatch) 
     assert "get(" in first_violation(api_version="1")
 
 
+@pytest.mark.sim
 @pytest.mark.parametrize("reverse", [False, True])
 @pytest.mark.long
 def test_scan_that_skips_a_region_is_found(monkeypatch: pytest.MonkeyPatch, reverse: bool) -> None:
@@ -136,6 +139,7 @@ def remake_kinds(monkeypatch: pytest.MonkeyPatch, kind_of: Callable[[str], Kind 
             monkeypatch.setattr(rpcs, name, dataclasses.replace(rpc, kind=kind))
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_client_that_repeats_a_compare_and_swap_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only compare-and-swaps are repeated after a lost response. Puts are not, so they cannot cause the violation."""
@@ -154,6 +158,7 @@ def test_repeated_puts_are_not_linearizable_as_documented() -> None:
     first_violation(42, retry_lost_writes=True)
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_client_that_reports_a_lost_write_as_not_applied_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     def careless(self: Any, request: Any, cause: str, *, is_timeout: bool = False) -> None:

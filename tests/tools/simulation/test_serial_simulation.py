@@ -36,7 +36,9 @@ def test_a_history_with_faults_passes():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("run", "seeds"), [(run_serial, 6), (run_cluster_serial, 2)])
+@pytest.mark.parametrize(
+    ("run", "seeds"), [(run_serial, 6), pytest.param(run_cluster_serial, 2, marks=pytest.mark.sim)]
+)
 def test_more_histories_pass_although_reads_conflict(run, seeds):
     outcomes = [run(seed) for seed in range(seeds)]
     assert [outcome.describe() for outcome in outcomes if not outcome.ok] == []
@@ -80,6 +82,7 @@ def ranges_only_count_their_pairs(patch):
     patch.setattr(read_ranges.ReadRange, "is_same", lambda self, stored: len(self._without_own(stored)) == self.length)
 
 
+@pytest.mark.sim
 @pytest.mark.long
 @pytest.mark.parametrize(
     "plant",
@@ -91,6 +94,7 @@ def test_a_planted_mistake_is_found(plant, monkeypatch):
     assert any(crowded_run(seed, **fixed).findings for seed in range(30))
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_turns_do_not_hide_a_missing_check_from_the_replay(monkeypatch):
     without_a_check(monkeypatch)

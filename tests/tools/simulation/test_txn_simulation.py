@@ -207,6 +207,7 @@ FIRST_SEEDS: dict[Plant | None, int] = {
 }
 
 
+@pytest.mark.sim
 @pytest.mark.parametrize(
     ("plant", "fixed", "shown"),
     [
@@ -243,6 +244,7 @@ def test_a_planted_mistake_is_found(
 # --- the command ---
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_command_runs_all_kinds(capsys: pytest.CaptureFixture[str]) -> None:
     """This checks seed 0 of each kind, so the tests of clusters use other seeds."""

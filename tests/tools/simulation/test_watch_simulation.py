@@ -87,6 +87,7 @@ def is_found(text, options=STORMY, **consumers):
     return any(text in short_run(seed, options, **consumers).describe() for seed in range(20))
 
 
+@pytest.mark.sim
 @pytest.mark.long
 @pytest.mark.parametrize("ordered", [True, False])
 @pytest.mark.breaks_watches
@@ -112,6 +113,7 @@ def test_range_deletes_of_many_steps_survive_faults(monkeypatch):
         assert any(change.key.startswith(b"a+") and change.value is None for change in changes)
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_a_range_delete_that_skips_a_key_is_found(monkeypatch):
     delete_first = range_deletes.delete_first
@@ -124,6 +126,7 @@ def test_a_range_delete_that_skips_a_key_is_found(monkeypatch):
     assert is_found("after delete_range")
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_a_missing_barrier_is_found(monkeypatch):
     async def forget(*_):
@@ -134,6 +137,7 @@ def test_a_missing_barrier_is_found(monkeypatch):
     assert is_found("history was lost in spite of keep", CALM, keeps=True)
 
 
+@pytest.mark.sim
 @pytest.mark.long
 @pytest.mark.breaks_watches
 def test_a_hole_after_garbage_collection_is_found(monkeypatch):
@@ -142,6 +146,7 @@ def test_a_hole_after_garbage_collection_is_found(monkeypatch):
     assert is_found("where the store has", CALM, keeps=False, handle_seconds=0.5)
 
 
+@pytest.mark.sim
 @pytest.mark.long
 @pytest.mark.breaks_watches
 def test_subscribing_again_from_a_commit_timestamp_is_found(monkeypatch):
@@ -156,6 +161,7 @@ def test_subscribing_again_from_a_commit_timestamp_is_found(monkeypatch):
     assert is_found("where the store has", STORMY | {"pause_seconds": 0.05, "clients": 4}, ordered=True)
 
 
+@pytest.mark.sim
 @pytest.mark.long
 @pytest.mark.breaks_watches
 def test_restarting_from_a_commit_timestamp_is_found(monkeypatch):
@@ -169,6 +175,7 @@ def test_restarting_from_a_commit_timestamp_is_found(monkeypatch):
     assert is_found("none of a consumer's", ordered=False, by_transaction=False, store_share=1.0, handle_seconds=0.5)
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_a_watch_that_waits_for_a_dead_client_is_found(monkeypatch):
     async def ignore(self):

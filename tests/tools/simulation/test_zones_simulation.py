@@ -51,6 +51,7 @@ def test_histories_are_correct_with_forwarded_and_diverted_requests(run, recorde
     assert min(steps["forward"], steps["slow"], steps["unreachable"]) >= 10, steps
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_a_lost_forwarded_write_that_is_reported_as_not_applied_is_found(monkeypatch):
     honest = FailureHandler._on_lost_answer
@@ -65,6 +66,7 @@ def test_a_lost_forwarded_write_that_is_reported_as_not_applied_is_found(monkeyp
     assert any(not outcome.ok for outcome in outcomes)
 
 
+@pytest.mark.sim
 @pytest.mark.long
 def test_a_forwarded_write_that_is_repeated_and_returns_later_is_found(monkeypatch):
     careful = Rpc.may_repeat

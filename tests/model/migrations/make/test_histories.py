@@ -8,6 +8,7 @@ import pytikv
 from pytikv.model import Migrations, SchemaError
 from pytikv.model.schema.definition.declared import schema_of
 from tests.model.migrations.make.histories import History
+from tests.support.cases import seed_cases
 
 
 def bare(type_):
@@ -27,7 +28,7 @@ def meaning(schema):
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", seed_cases(6, in_ci=2))
 def test_replaying_the_files_gives_the_schema_of_the_classes(folder, seed):
     history = History(seed)
     for _ in range(5):

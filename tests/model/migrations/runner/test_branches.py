@@ -10,6 +10,7 @@ from pytikv.model.storage.dispatch import in_client
 from pytikv.tools.doctor.tables import unfinished_migrations
 from tests.model.migrations.runner.pull_requests import TABLES, Team
 from tests.model.migrations.runner.shop import BACKFILL, RAISE, Order, column, orders, rows, stored_schema, texts, users
+from tests.support.cases import seed_cases
 
 pytestmark = pytest.mark.long(after=1)
 
@@ -164,7 +165,7 @@ def is_refused(folder, db):
     return False
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", seed_cases(5, in_ci=2))
 def test_generated_branches_give_the_same_tables_in_either_order(folder, db, new_place, seed):
     team, db = Team(seed), db
     team.first.make(folder)
@@ -189,7 +190,7 @@ def test_generated_branches_give_the_same_tables_in_either_order(folder, db, new
         assert stored_schema(db, table).indexes == replay(load(folder.folder))[table].indexes
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", seed_cases(10, in_ci=3))
 def test_generated_branches_on_one_table_catch_up_unless_they_meet(folder, db, new_place, seed):
     team = Team(seed)
     team.first.make(folder)

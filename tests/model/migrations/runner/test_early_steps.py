@@ -12,6 +12,7 @@ from pytikv.model.migrations.files import load, replay
 from tests.model.migrations.runner.commits import at_commits, store_with
 from tests.model.migrations.runner.pull_requests import TABLES, Team
 from tests.model.migrations.runner.shop import BACKFILL, RAISE, USER, column, fill, pairs, rows, stored_schema, texts
+from tests.support.cases import seed_cases
 
 pytestmark = pytest.mark.long(after=1)
 
@@ -281,7 +282,7 @@ def outcome(folder, db):
 
 
 @pytest.mark.own_server("it copies the database after each commit")
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", seed_cases(6, in_ci=2))
 def test_interruptions_and_replicas_give_the_same_result(folder, db, monkeypatch, seed):
     folder, old, new = generated(folder, db, seed)
     start, moments = pairs(db), []

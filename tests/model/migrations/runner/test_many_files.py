@@ -13,6 +13,7 @@ from pytikv.model.migrations.files import load
 from pytikv.model.migrations.runner import dependence, loop
 from tests.model.migrations.runner.pull_requests import TABLES, Team
 from tests.model.migrations.runner.shop import rows
+from tests.support.cases import seed_cases
 
 
 def passes_a_function(commits, files):
@@ -110,7 +111,7 @@ def deploys_as_one_file(folder, db, deployed, commit):
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", seed_cases(8, in_ci=2))
 def test_files_deploy_together_whenever_one_file_would(folder, db, seed):
     team, db, production = Team(seed), db, Production(db)
     commits = [team.first]

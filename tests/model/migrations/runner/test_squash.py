@@ -25,6 +25,7 @@ from tests.model.migrations.runner.shop import (
     texts,
     users,
 )
+from tests.support.cases import seed_cases
 from tests.support.dropped_tables import drop_stored_table
 
 pytestmark = pytest.mark.long(after=1)
@@ -278,7 +279,7 @@ def test_generated_classes_get_the_same_stored_schema(folder, new_place, seed):
         assert found == (wanted := wanted or found)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", seed_cases(4, in_ci=2))
 def test_generated_pull_requests_give_the_same_stored_schemas(folder, new_place, db, seed):
     team = Team(seed)
     commit = team.first

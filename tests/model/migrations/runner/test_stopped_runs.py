@@ -14,6 +14,7 @@ from pytikv.model import SchemaError, Table
 from pytikv.model.migrations.runner.checksums import all_checksums, delete_checksums
 from tests.model.migrations.runner.commits import at_commits, store_with
 from tests.model.migrations.runner.shop import ORDER, RAISE, USER, Order, User, column, fill, orders, pairs, rows, users
+from tests.support.cases import seed_cases
 from tests.support.stopped_jobs import interrupt
 
 pytestmark = pytest.mark.long(after=3)
@@ -365,7 +366,7 @@ def test_each_layout_of_rows_is_compared(folder, db, options, is_written):
     assert folder.states(db)[-1] == ("applied" if is_written else "finished")
 
 
-@pytest.mark.parametrize("seed", range(16))
+@pytest.mark.parametrize("seed", seed_cases(16, in_ci=5))
 def test_generated_interruptions_and_writes_lose_nothing(shop, db, seed):
     rng, credits, is_disturbed = random.Random(seed), dict(enumerate(range(5))), False
     steps = rng.choice([[BACKFILL], [RUN], [BACKFILL, 'Backfill("user", shout)'], [RUN, 'Backfill("user", shout)']])

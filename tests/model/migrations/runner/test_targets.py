@@ -9,6 +9,7 @@ from pytikv.model import SchemaError, Table, columns
 from pytikv.model.migrations.files import load, replay
 from tests.model.migrations.runner.pull_requests import TABLES, Team
 from tests.model.migrations.runner.shop import BACKFILL, RAISE, USER, User, column, fill, pairs, texts, users
+from tests.support.cases import seed_cases
 
 CHECK, NOTE = 'AddCheck("user", "some", c.credit > 0)', 'AddField("user", "note", str | None)'
 
@@ -75,7 +76,7 @@ def test_wrong_targets_are_refused(shop, db):
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", seed_cases(5, in_ci=2))
 def test_each_release_of_a_generated_history_works_at_its_target(folder, db, seed):
     team = Team(seed)
     commits = [team.first]

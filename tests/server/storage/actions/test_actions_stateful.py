@@ -56,6 +56,7 @@ from pytikv.server.storage.actions.txn_status import (
     txn_heart_beat,
 )
 from tests.support.actions_transcript import Store, enc
+from tests.support.cases import seed_cases
 
 KEYS = [enc(word) for word in ("a", "b", "c")]
 TTL_MS = 3
@@ -544,7 +545,7 @@ def _step(machine: Transactions, dice: random.Random) -> None:
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", seed_cases(20, in_ci=7))
 def test_random_transactions(seed: int) -> None:
     dice = random.Random(seed)
     machine = Transactions()

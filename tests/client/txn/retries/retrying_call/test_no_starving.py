@@ -11,6 +11,7 @@ import pytikv
 from pytikv.client.txn.serializable.range_lock_keys import are_alike
 from pytikv.model.patterns import GroupCommit
 from pytikv.testing.sim import Link, World
+from tests.support.cases import seed_cases
 from tests.support.crowds import TRIP_S, Counted, Simulation, add_one, in_simulation, take_seat
 from tests.support.rivals import as_rival
 
@@ -420,7 +421,7 @@ async def sell_one(txn, guest):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seed_cases(3, in_ci=1))
 @pytest.mark.parametrize(("work", "in_groups"), [(sell_one, True), (sell_one, False), (take_seat, False)])
 def test_a_process_that_is_farther_away_gets_its_share_of_a_sale(work, in_groups, seed):
     async def sell():

@@ -13,6 +13,7 @@ from tests.client.txn.retries.retrying_call.mixes import (
     slowest_bystander_s,
     steady,
 )
+from tests.support.cases import seed_cases
 from tests.support.crowds import TRIP_S
 
 ALONE_S = 10 * TRIP_S
@@ -41,7 +42,7 @@ def test_generated_workloads():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", seed_cases(8, in_ci=3))
 def test_generated_streams(seed):
     on, off = play(steady(seed)), play(steady(seed), turns=False)
     assert failures(on) <= failures(off)

@@ -10,6 +10,7 @@ from pytikv.model import ReferenceViolation, SchemaError
 from pytikv.model.schema.catalog.leases import LEASE_S
 from pytikv.model.schema.catalog.linking import read_links
 from tests.model.schema.catalog.links.support import Post, User, referrers_async, release, write_plan_async
+from tests.support.cases import seed_cases
 from tests.support.deployments import deploy_async
 from tests.support.two_clients import PROTOCOLS, simulated
 
@@ -150,9 +151,8 @@ def test_writers_do_not_wait_while_apply_adds_a_link(migrations):
     simulated(test)
 
 
-@pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in (*range(1, 13), 30, 31, 32))]
-)
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("seed", [*seed_cases(13, in_ci=3), 30, 31, 32])
 def test_a_link_that_becomes_ready_under_slow_writers_has_no_orphans(migrations, seed):
     async def test(rt, old, new):
         rng, (users, posts) = random.Random(seed), release()
