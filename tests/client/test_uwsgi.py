@@ -63,6 +63,18 @@ async def begin():
 sys.setswitchinterval(1e-6)
 db._rt.run(begin())
 """
+# A worker's first thread gets the stack of the master's background thread, and unmaps it at its end.
+A_THREAD_FIRST = """
+import threading
+
+plain_application = application
+
+def application(environ, start_response):
+    thread = threading.Thread()
+    thread.start()
+    thread.join()
+    return plain_application(environ, start_response)
+"""
 
 
 @contextlib.contextmanager
@@ -71,6 +83,8 @@ def serving(tmp_path, url, options, app=APP):
     (tmp_path / "app.py").write_text(app)
     paths = [str(Path(pytikv.__file__).parents[1]), sysconfig.get_path("purelib")]
     environment = {"PYTIKV_URL": url, "PYTHONPATH": os.pathsep.join(paths), "PYTHONDONTWRITEBYTECODE": "1"}
+    # glibc would keep the stacks of ended threads, so that a worker that still uses one would only sometimes crash.
+    environment["GLIBC_TUNABLES"] = "glibc.pthread.stack_cache_size=0"
     with socket.create_server(("127.0.0.1", 0)) as listener:
         address = f"http://127.0.0.1:{listener.getsockname()[1]}"
         command = [UWSGI, "--http-socket", f"fd://{listener.fileno()}", "--wsgi-file", "app.py", "--need-app", *options]
@@ -121,6 +135,11 @@ def test_a_worker_that_replaces_another_works(new_place, tmp_path, options):
 )
 def test_workers_start_while_the_master_has_background_work(new_place, tmp_path, options):
     with serving(tmp_path, new_place("served v2").url, options.split(), APP + BACKGROUND_WORK) as request:
+        assert request(3)["value"] == "profile of user3"
+
+
+def test_a_worker_may_start_a_thread_before_its_first_call(new_place, tmp_path):
+    with serving(tmp_path, new_place("served v2").url, ["--master"], APP + A_THREAD_FIRST) as request:
         assert request(3)["value"] == "profile of user3"
 
 

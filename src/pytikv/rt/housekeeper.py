@@ -30,7 +30,7 @@ from pytikv.errors import ClientClosed
 from pytikv.rt.forks import in_child, notice_fork
 from pytikv.rt.locks import OuterMutex, mutex
 from pytikv.rt.polling import CallScope, Pollable, SocketLoop
-from pytikv.rt.readiness import Waker
+from pytikv.rt.readiness import READ, Waker, new_poller
 from pytikv.rt.sockets import SocketTransport
 from pytikv.rt.tasks import Cancelled, LoopTask
 
@@ -339,7 +339,8 @@ def _nothing() -> None:
 # Pauses the housekeeper thread between the calls of a uWSGI master, so that the master can fork safely.
 #
 # A worker hangs if a thread of the master had the GIL, or was waiting for it, at the time of the fork. A resting thread
-# waits for a lock instead.
+# waits for a descriptor instead. It must not wait for a lock: Python lists the waiters of a lock on their own stacks,
+# and a worker crashes if it follows that list after one of its threads has reused the stack.
 #
 # * A master without threads keeps the GIL for ever once it has loaded the application, so the rest lasts until the next
 #   call. Before version 2.0.27, uWSGI runs without threads by default.
@@ -349,7 +350,6 @@ def _nothing() -> None:
 _PATIENCE_S: Final = 5.0
 # A longer rest would endanger the locks of an open transaction, which expire 10 s after their heartbeat is due.
 _REST_WITH_THREADS_S: Final = 5.0
-_UNLIMITED: Final = -1
 
 
 def is_needed() -> bool:
@@ -365,7 +365,7 @@ class Rest:
         self._housekeeper = housekeeper
         self._lock = OuterMutex()
         self._calls = 0
-        self._gate: threading.Lock | None = None
+        self._gate: Waker | None = None
 
     @contextlib.contextmanager
     def interrupted(self) -> Iterator[None]:
@@ -373,8 +373,9 @@ class Rest:
         with self._lock:
             self._calls += 1
             gate, self._gate = self._gate, None
-        if gate is not None:
-            gate.release()
+        # A worker shares the descriptor with its master, whose rest must go on.
+        if gate is not None and not self._housekeeper.is_forked:
+            gate.wake()
         try:
             yield
         finally:
@@ -384,12 +385,13 @@ class Rest:
                     self._begin()
 
     def _begin(self) -> None:
-        arrival, gate = threading.Lock(), threading.Lock()
+        arrival, gate, poller = threading.Lock(), Waker(), new_poller()
         arrival.acquire()
-        gate.acquire()
+        poller.register(gate.fd, READ)
         self._gate = gate
-        seconds = _REST_WITH_THREADS_S if sys.modules["uwsgi"].has_threads else _UNLIMITED
-        steps: list[Callable[[], object]] = [arrival.release, partial(gate.acquire, timeout=seconds)]
+        timeout_ms = _REST_WITH_THREADS_S * 1000 if sys.modules["uwsgi"].has_threads else None
+        # The last step keeps the descriptor open until the wait has ended.
+        steps: list[Callable[[], object]] = [arrival.release, partial(poller.poll, timeout_ms), gate.clear]
         self._housekeeper.loop.post(partial(_call_all, steps))
         arrival.acquire(timeout=_PATIENCE_S)
 
