@@ -383,6 +383,28 @@ def test_a_new_table_cannot_have_a_divergent_rule(db, tmp_path, name):
     assert list(tmp_path.glob("0*")) == []
 
 
+Outer = message(
+    "int64 id = 1; Inner inner = 2",
+    Inner="repeated string tags = 1; repeated google.protobuf.StringValue words = 2;"
+    "map<string, google.protobuf.StringValue> notes = 3",
+)
+inner = columns(Outer).inner
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"checks": {"rule": inner.words.contains("a")}},
+        {"checks": {"rule": inner.tags.lower() == None}},  # noqa: E711
+        {"index": [Index(inner.notes["a"], name="rule")]},
+    ],
+)
+def test_a_divergent_rule_on_a_nested_list_or_map_can_be_declared_but_not_added(db, options):
+    table = Table("outer", Outer, key="id", **options)
+    with pytest.raises(SchemaError, match=REFUSAL):
+        table.put(db, Outer(id=1))
+
+
 def test_an_automatic_schema_gains_no_divergent_index(db):
     Table("sale", Row, key="id").put(db, Row(id=1))
     table = Table("sale", Row, key="id", **NEW["where"])

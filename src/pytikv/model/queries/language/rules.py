@@ -315,7 +315,7 @@ def _as_in_query(types: FieldTypes[Any], comparison: In | Comparison) -> Express
     for term in sorted(comparison.terms, key=repr):
         field = types.records.part(term.text)
         assert field is not None
-        is_list = field.classes == (list,)
+        is_list = types.records.holds_only(term.text, list)
         _refuse_holder(types.records, term, of_elements=is_list)
         if symbol != "contains" and (has_records(field.hint) or (is_list and symbol != "==")):
             raise RowError(f"{comparison!r} compares whole messages or lists, but a rule can compare only scalars")
