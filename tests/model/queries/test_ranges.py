@@ -15,6 +15,14 @@ Row = dataclasses.make_dataclass("Row", [("id", int), ("kind", int)])
 NO_ROWS = list(range(1000, 1030))
 
 
+@pytest.fixture(scope="module", autouse=True)
+def long_leases():
+    """The renewal of a catalog lease would count as a request."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("pytikv.model.schema.catalog.leases.LEASE_S", 3600.0)
+        yield
+
+
 @pytest.fixture(scope="module")
 def table(db, new_prefix):
     table = Table("row", Row, key="id", index=["kind"], prefix=new_prefix())
