@@ -63,16 +63,23 @@ async def begin():
 sys.setswitchinterval(1e-6)
 db._rt.run(begin())
 """
-# A worker's first thread gets the stack of the master's background thread, and unmaps it at its end.
-A_THREAD_FIRST = """
+# A worker's first threads get the stacks of the master's threads, and unmap them at their end. Python keeps the
+# waiters of all locks in 257 lists, and the waits below visit each of these.
+THREADS_FIRST = """
 import threading
 
 plain_application = application
 
 def application(environ, start_response):
-    thread = threading.Thread()
-    thread.start()
-    thread.join()
+    together = threading.Barrier(4)
+    threads = [threading.Thread(target=together.wait) for _ in range(4)]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join()
+    for lock in [threading.Lock() for _ in range(3000)]:
+        with lock:
+            lock.acquire(timeout=1e-5)
     return plain_application(environ, start_response)
 """
 
@@ -138,8 +145,10 @@ def test_workers_start_while_the_master_has_background_work(new_place, tmp_path,
         assert request(3)["value"] == "profile of user3"
 
 
-def test_a_worker_may_start_a_thread_before_its_first_call(new_place, tmp_path):
-    with serving(tmp_path, new_place("served v2").url, ["--master"], APP + A_THREAD_FIRST) as request:
+def test_a_worker_may_start_threads_before_its_first_call(new_place, tmp_path):
+    # Metrics that processes share have a thread of their own.
+    app = 'import os; os.environ["PROMETHEUS_MULTIPROC_DIR"] = "."' + APP.replace("timeout", "metrics=True, timeout")
+    with serving(tmp_path, new_place("served v2").url, ["--master"], app + THREADS_FIRST) as request:
         assert request(3)["value"] == "profile of user3"
 
 

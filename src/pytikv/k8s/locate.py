@@ -33,6 +33,7 @@ from pytikv.k8s.v2 import Cluster
 from pytikv.rt.clock import monotonic
 from pytikv.rt.interface import Runtime, StreamProtocol, Transport
 from pytikv.rt.locks import OuterMutex
+from pytikv.rt.readiness import READ, Waker, new_poller
 from pytikv.rt.shared import SharedFuture
 from pytikv.rt.tls import TLS, HeldTls, Pems, TlsContext, load_client_tls
 from pytikv.settings.url import DEFAULT_PD_PORT, full_endpoint
@@ -327,7 +328,8 @@ class SecretTls:
         # The garbage collector may call `close` in a thread that holds the lock.
         self._lock = OuterMutex()
         self._is_closed = False
-        self._wake = threading.Event()
+        # An `Event` waits for a lock, which can crash a uWSGI worker; see `rt.housekeeper`.
+        self._waker = Waker()
         self._next_read = SharedFuture[bool]()
         self._thread = threading.Thread(target=self._keep_fresh, name="pytikv-secret", daemon=True)
         self._thread.start()
@@ -335,26 +337,28 @@ class SecretTls:
     def read_soon(self) -> SharedFuture[bool]:
         """Have the secret read now. The result tells whether the API server has responded."""
         with self._lock:
-            self._wake.set()
+            self._waker.wake()
             return self._next_read
 
     def close(self) -> None:
         """Stop renewing. A request that the API server has not answered ends in the background."""
         with self._lock:
             self._is_closed = True
-            self._wake.set()
+            self._waker.wake()
         # The garbage collector may close a forgotten client in any thread.
         if self._thread is not threading.current_thread():
             self._thread.join(_CLOSE_S)
 
     def _keep_fresh(self) -> None:
+        poller = new_poller()
+        poller.register(self._waker.fd, READ)
         with self._client:
             while True:
-                self._wake.wait(_LOOK_AGAIN_S)
+                poller.poll(_LOOK_AGAIN_S * 1000)
                 with self._lock:
                     if self._is_closed:
                         return
-                    self._wake.clear()
+                    self._waker.clear()
                     this_read, self._next_read = self._next_read, SharedFuture[bool]()
                 this_read.set_result(self._refresh())
 

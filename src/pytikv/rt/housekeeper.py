@@ -385,17 +385,18 @@ class Rest:
                     self._begin()
 
     def _begin(self) -> None:
-        arrival, gate, poller = threading.Lock(), Waker(), new_poller()
+        arrival, gate = threading.Lock(), Waker()
         arrival.acquire()
-        poller.register(gate.fd, READ)
         self._gate = gate
         timeout_ms = _REST_WITH_THREADS_S * 1000 if sys.modules["uwsgi"].has_threads else None
-        # The last step keeps the descriptor open until the wait has ended.
-        steps: list[Callable[[], object]] = [arrival.release, partial(poller.poll, timeout_ms), gate.clear]
-        self._housekeeper.loop.post(partial(_call_all, steps))
+        self._housekeeper.loop.post(partial(_rest, arrival, gate, timeout_ms))
         arrival.acquire(timeout=_PATIENCE_S)
 
 
-def _call_all(steps: list[Callable[[], object]]) -> None:
+def _rest(arrival: threading.Lock, gate: Waker, timeout_ms: float | None) -> None:
+    """Release `arrival` and wait for `gate`, in the housekeeper's thread."""
+    poller = new_poller()
+    poller.register(gate.fd, READ)
+    steps: list[Callable[[], object]] = [arrival.release, partial(poller.poll, timeout_ms)]
     # A loop in Python could lose the GIL between the steps, and would then wait for it.
-    list(map(operator.methodcaller("__call__"), steps))
+    list(map(operator.call, steps))

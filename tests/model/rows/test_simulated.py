@@ -149,7 +149,7 @@ class Changing(Seats):
 
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize("pessimistic", [False, True])
-@pytest.mark.parametrize("seed", seed_cases(3, in_ci=1))
+@pytest.mark.parametrize("seed", seed_cases(3, in_ci=2))
 def test_a_unique_value_is_given_only_once(seed: int, pessimistic: bool) -> None:
     work = Claiming(pessimistic=pessimistic, shards=seed % 2 * 3)
     run(seed, work)
@@ -158,7 +158,7 @@ def test_a_unique_value_is_given_only_once(seed: int, pessimistic: bool) -> None
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", seed_cases(3, in_ci=1))
+@pytest.mark.parametrize("seed", seed_cases(3, in_ci=2))
 def test_rows_match_their_entries(seed: int) -> None:
     work = Changing(shards=seed % 2 * 3)
     run(104 + seed, work)

@@ -116,7 +116,7 @@ def test_a_sweeper_continues_at_the_position_of_another(skipped):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", seed_cases(6, in_ci=2))
+@pytest.mark.parametrize("seed", seed_cases(6, in_ci=3))
 def test_generated_histories(db, at, skipped, seed):
     rng, options = random.Random(seed), LAYOUTS[seed % 3]
     # Only a view, which omits a field, may write without the stored expiry.

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import contextlib
 import threading
+import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, Literal, NamedTuple
 
@@ -145,13 +146,14 @@ class SharedGauges:
         """Schedule `write`. The delay lets a call that has just ended release its resources first."""
         if not self._is_due:
             self._is_due = True
-            timer = threading.Timer(REFRESH_S, self._refresh)
-            timer.daemon = True
+            timer = threading.Thread(target=self._refresh_later, name="pytikv-gauges", daemon=True)
             # RuntimeError means that the interpreter is shutting down, so no further scrape will come.
             with contextlib.suppress(RuntimeError):
                 timer.start()
 
-    def _refresh(self) -> None:
+    def _refresh_later(self) -> None:
+        # A `threading.Timer` waits for a lock, which can crash a uWSGI worker; see `rt.housekeeper`.
+        time.sleep(REFRESH_S)
         self._is_due = False
         self.write()
 
