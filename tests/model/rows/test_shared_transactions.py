@@ -276,7 +276,7 @@ async def test_index_entries_that_changed_since_a_query_refuse_no_write(txn):
 
 @in_both_modes
 async def test_the_only_writer_of_a_key_does_not_search_its_history(txn, monkeypatch):
-    monkeypatch.delattr(access_log.AccessLog, "_last_read")
+    monkeypatch.setattr(access_log.AccessLog, "_last_read", None)
     await txn.get(b"n")
     await elsewhere(txn.get, b"n")
     for _ in range(3):

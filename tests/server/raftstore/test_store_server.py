@@ -64,6 +64,14 @@ async def http(address: str, request: str) -> str:
     return answer.split()[1]
 
 
+async def until_ready(store: StoreServer) -> None:
+    """A store finds out in the background that it has caught up."""
+    async with asyncio.timeout(100):
+        while (status := await http(store.status_address, "GET /ready HTTP/1.1\nHost: x\n\n")) != "200":
+            assert status == "503"
+            await asyncio.sleep(0.01)
+
+
 def run(test: Callable[[AioRuntime], Awaitable[None]]) -> None:
     async def main() -> None:
         rt = AioRuntime()
@@ -92,7 +100,7 @@ def test_regions_are_replicated_and_survive_their_leader(tmp_path: Path) -> None
                 await db.put(b"a", b"1")
                 await until_async(is_replicated, "three replicas")
                 leader = next(store for store in stores if any(peer.is_leader for peer in store.raft.peers.values()))
-                assert await http(leader.status_address, "GET /ready HTTP/1.1\nHost: x\n\n") == "200"
+                await until_ready(leader)
                 body = '{"isolate": "all"}'
                 fault = f"POST /fault HTTP/1.1\nHost: x\nContent-Length: {len(body)}\n\n{body}"
                 assert await http(leader.status_address, fault) == "200"
