@@ -31,7 +31,7 @@ def test_releases_agree_with_the_truth_despite_faults_of_the_network():
     assert outcome.ok, outcome.describe()
 
 
-@pytest.mark.parametrize(("faults", "tables"), [(False, 1), (False, 2), (True, 2)])
+@pytest.mark.parametrize(("faults", "tables"), [(False, 1), pytest.param(False, 2, marks=pytest.mark.sim), (True, 2)])
 def test_deployments_agree_with_the_truth(faults, tables):
     outcome = KINDS["deployments"](seed_with(DEPLOYMENTS, automatic=False, faults=faults, tables=tables))
     assert outcome.ok, outcome.describe()
@@ -43,7 +43,9 @@ def test_an_application_goes_on_after_restores(number, tmp_path):
     assert app.counts["restores"]
 
 
-@pytest.mark.parametrize(("faults", "messages"), [(False, False), (True, False), (False, True)])
+@pytest.mark.parametrize(
+    ("faults", "messages"), [pytest.param(False, False, marks=pytest.mark.sim), (True, False), (False, True)]
+)
 def test_tables_that_begin_without_migrations_agree_with_the_truth(faults, messages):
     outcome = KINDS["deployments"](seed_with(DEPLOYMENTS, automatic=True, faults=faults, messages=messages))
     assert outcome.ok, outcome.describe()

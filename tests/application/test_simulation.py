@@ -33,7 +33,15 @@ def test_a_short_run_agrees_with_the_truth():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("faults", "tables"), [(False, 1), (False, 3), (True, 2), (True, 3)])
+@pytest.mark.parametrize(
+    ("faults", "tables"),
+    [
+        (False, 1),
+        pytest.param(False, 3, marks=pytest.mark.sim),
+        pytest.param(True, 2, marks=pytest.mark.sim),
+        (True, 3),
+    ],
+)
 def test_an_application_agrees_with_the_truth(faults, tables):
     outcome = run_app(seed_with(APPLICATION, releases=False, faults=faults, tables=tables))
     assert outcome.ok, outcome.describe()

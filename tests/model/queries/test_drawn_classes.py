@@ -200,7 +200,11 @@ def play(db, seeds, is_pessimistic, new_prefix, monkeypatch):
     ("kind", "seeds"),
     [
         ("embedded", range(1)),
-        pytest.param("embedded", range(100, 108), marks=[pytest.mark.long, pytest.mark.own_server("takes minutes")]),
+        pytest.param(
+            "embedded",
+            range(100, 108),
+            marks=[pytest.mark.long, pytest.mark.sim, pytest.mark.own_server("takes minutes")],
+        ),
         pytest.param("served v2", range(10, 12), marks=pytest.mark.long(on_tikv=True)),
     ],
     ids=["embedded", "many", "served"],
