@@ -348,7 +348,9 @@ def _index(draw: Draw, name: str) -> Index:
     lists = [name for name, one in draw.row.fields.items() if one.name == "list" and one.item.is_scalar]
     if lists and draw.chance(0.4):
         return Index(name, (field_path(draw, draw.choice(lists)),), is_each=True, where=where)
-    parts = {path.source: path for path in (scalar_path(draw) for _ in range(draw.choice([1, 1, 2])))}
+    paths = [scalar_path(draw) for _ in range(draw.choice([1, 1, 2]))]
+    # `c.a["b"]` and `c.a.b` are the same part.
+    parts = {re.sub(r"\['(\w+)'\]", r".\1", path.source): path for path in paths}
     others = [name for name in draw.row.fields if name != "id" and f"c.{name}" not in parts]
     covering = tuple(draw.sample(others, draw.choice([0, 0, 0, 0, 1, 2])))
     return Index(name, tuple(parts.values()), is_unique=draw.chance(0.2), covering=covering, where=where)
