@@ -40,10 +40,9 @@ from pytikv.model.storage.dispatch import (
     iterate_blocking,
     refuse_snapshot,
 )
+from pytikv.settings.client_config import MAX_ENTRY_BYTES
 
 _CLIENTS: Final = (TransactionClient, AsyncTransactionClient)
-_MAX_ENTRY_BYTES: Final = 6 << 20
-"""The default of `max_entry_bytes`. It holds whatever the writer's options are, because a reader rewrites the entry."""
 _NUMBER_BYTES: Final = 9
 _BUSY_POLL_S: Final = 0.04
 _IDLE_POLL_S: Final = 0.1
@@ -91,9 +90,10 @@ class Log:
         TransactionTooLarge if the entry and its key exceed 6 MiB, or a limit of the transaction.
         """
         check_value(value)
-        if len(self._keys.entries) + _NUMBER_BYTES + len(value) > _MAX_ENTRY_BYTES:
+        # A reader rewrites the entry, so the default limit holds whatever the writer's options are.
+        if len(self._keys.entries) + _NUMBER_BYTES + len(value) > MAX_ENTRY_BYTES:
             raise TransactionTooLarge(
-                f"the entry has {len(value)} bytes, but an entry of a log and its key must fit into {_MAX_ENTRY_BYTES} "
+                f"the entry has {len(value)} bytes, but an entry of a log and its key must fit into {MAX_ENTRY_BYTES} "
                 "bytes. Nothing was appended: append it in several parts, which stay adjacent"
             )
         if isinstance(txn, _CLIENTS):
