@@ -45,7 +45,7 @@ _HEAD_START_S = 1.0
 """The time for all processes to connect."""
 _PATIENT_S = 120
 _END = -1
-"""The account of the entry that ends a round."""
+"""The account number in the last entry of a round. It tells the follower to stop."""
 
 
 class Round(NamedTuple):

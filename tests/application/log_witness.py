@@ -39,7 +39,7 @@ class LogWitness:
         self._appends: list[_Append] = []
         self._numbered: dict[int, bytes] = {}
         self._promises: list[tuple[list[bytes], int]] = []
-        """The entries whose commits had returned before a call of `last`, and its result."""
+        """For each call of `Log.last`: the entries that were committed before it began, and the number it returned."""
         self._committed: set[bytes] = set()
 
     @contextlib.contextmanager

@@ -109,7 +109,7 @@ class Appends:
         return sorted((queue + name, value, 0) for queue in self._queues)
 
     def begin_commit(self) -> bool:
-        """See `Condition`. An embedded store's direct commit would write the keys without their stamp."""
+        """Return False, so that the commit takes the general path. Only that path puts the stamp into the keys."""
         return False
 
     def holds_until(self) -> int:

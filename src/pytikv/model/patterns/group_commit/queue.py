@@ -102,7 +102,7 @@ class Queue:
         self.group_size = limits.calls
         """The current limit on calls per group. It shrinks after conflicts on keys that only one call wrote."""
         self.keys_to_read: Collection[bytes] = ()
-        """The keys that the last group assumed to be free, if one of them was not. The next group reads them."""
+        """The keys that a group inserted unread before it failed on a duplicate. The next group reads them first."""
         self._conflicts: deque[bytes | None] = deque(maxlen=_CONFLICTS_KEPT)
         self._overloaded_until = 0.0
         self._mutex = mutex()
