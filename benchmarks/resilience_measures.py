@@ -22,11 +22,12 @@ _USUAL_MS: Final = 12.0  # a round trip, the work and a short queue; the same as
 
 def measure() -> list[Line]:
     """Return all lines."""
+    sys.path.append(str(Path(__file__).parents[1]))  # the simulations are in `tests`
     return [*_goodput(), *_slow_store()]
 
 
 def _goodput() -> list[Line]:
-    from pytikv.tools.simulation.overload import GOOD_SHARE, compare
+    from tests.simulation.overload import GOOD_SHARE, compare
 
     guarded, plain = (curve.at(2.0).goodput / curve.peak for curve in compare(_SEED, loads=_LOADS))
     name = "goodput at twice the capacity, of the peak"
@@ -37,7 +38,6 @@ def _goodput() -> list[Line]:
 
 
 def _slow_store() -> list[Line]:
-    sys.path.append(str(Path(__file__).parents[1]))
     from tests.support.outages import StoreFault, run_outage
 
     cases: dict[str, dict[str, Any]] = {

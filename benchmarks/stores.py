@@ -24,9 +24,9 @@ from pytikv.client.arguments import prefix_end
 from pytikv.rt.aio import AioRuntime
 from pytikv.rt.interface import Runtime
 from pytikv.server.config import ServeConfig
+from pytikv.server.engine.memory import MemoryEngine
 from pytikv.server.serve import Server
 from pytikv.testing.sim import Link, World
-from pytikv.tools.simulation.disk import Disk
 
 ROUND_TRIP_S = 0.001
 _SERVER_START_S = 0.1
@@ -129,5 +129,5 @@ def _simulate[T](benchmark: Benchmark[T], seed: int) -> T:
     with World(seed, link=Link(0.95 * one_way_s, 1.05 * one_way_s)) as world:
         there = world.process("server")
         there.blocking_max_s = 0.0
-        there.spawn(Server(there, config, engine=Disk()).start(), name="server")
+        there.spawn(Server(there, config, engine=MemoryEngine()).start(), name="server")
         return world.run(main(world.process("main")), _LONGEST_SIMULATION_S)

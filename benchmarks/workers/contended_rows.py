@@ -20,9 +20,9 @@ from typing import Any
 import pytikv
 from pytikv.model.patterns import GroupCommit
 from pytikv.server.config import ServeConfig
+from pytikv.server.engine.memory import MemoryEngine
 from pytikv.server.serve import Server
 from pytikv.testing.sim import Link, World
-from pytikv.tools.simulation.disk import Disk
 
 
 @dataclasses.dataclass(frozen=True)
@@ -209,7 +209,7 @@ def measure(workload: Workload, seed: int) -> dict[str, float]:
     with World(seed, link=Link(0.00045, 0.00055)) as world:
         there = world.process("server")
         there.blocking_max_s = 0.0
-        server = Server(there, ServeConfig(**addresses, api_version="1", insecure=True), engine=Disk())
+        server = Server(there, ServeConfig(**addresses, api_version="1", insecure=True), engine=MemoryEngine())
         world.run(server.start(), process="server")
         return world.run(Race(world.process("main"), workload, seed).figures(), 600)
 

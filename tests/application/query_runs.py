@@ -19,7 +19,6 @@ from pytikv import AsyncTransactionClient
 from pytikv.model import Migrations
 from pytikv.model.queries.running.plan_race import RaceHistory
 from pytikv.testing.sim import World
-from pytikv.tools.simulation.simulated import Outcome, SimulationOptions, play_out
 from tests.application import limits
 from tests.application.application import as_separate_processes, draw_class, without_advice
 from tests.application.program import Program
@@ -31,6 +30,7 @@ from tests.application.workload.close_values import CloseDraw
 from tests.application.workload.focus import Focus
 from tests.application.workload.query_tables import draw_query_schema, field_declarations
 from tests.application.workload.tables import declaration, with_migrations
+from tests.simulation.simulated import Outcome, SimulationOptions, play_out
 
 _FOCUS = Focus(
     shares={"UNSET": 0.15, "few codes": 0.3, "text keys": 0.13, "field behind the order": 0.25, "releases": 0},

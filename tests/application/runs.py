@@ -18,12 +18,6 @@ from typing import Any
 from pytikv import AsyncTransactionClient
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.testing.sim import SimRuntime
-from pytikv.tools.simulation.late_requests import LateRequests
-from pytikv.tools.simulation.nemesis import Action, Nemesis
-from pytikv.tools.simulation.simulated import Outcome, attempt
-from pytikv.tools.simulation.store_records import commit_records
-from pytikv.tools.simulation.txn_simulation import TxnRun
-from pytikv.tools.simulation.txn_workload import TxnRunOptions
 from tests.application import direct
 from tests.application.application import Application
 from tests.application.client import CONFLICTS
@@ -35,6 +29,12 @@ from tests.application.workload import focus as focuses
 from tests.application.workload.draw import Draw
 from tests.application.workload.focus import APPLICATION, Focus
 from tests.application.workload.tables import has_faults, has_releases
+from tests.simulation.late_requests import LateRequests
+from tests.simulation.nemesis import Action, Nemesis
+from tests.simulation.simulated import Outcome, attempt
+from tests.simulation.store_records import commit_records
+from tests.simulation.txn_simulation import TxnRun
+from tests.simulation.txn_workload import TxnRunOptions
 
 PATIENT_S = 120.0
 _MOST_CPU_S = 100

@@ -5,10 +5,10 @@ import re
 import pytest
 
 from pytikv.model.expressions import evaluation
-from pytikv.tools.simulation import simulate
 from tests.application import query_runs
 from tests.application.query_runs import run_queries
 from tests.simulate import KINDS, RATES
+from tests.simulation import simulate
 from tests.support.cases import seed_cases
 from tests.support.seed_order import starting_at
 

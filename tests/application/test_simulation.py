@@ -12,11 +12,11 @@ from pytikv import AsyncTransaction
 from pytikv.client.txn.serializable import read_log
 from pytikv.client.txn.state.appends import Appends
 from pytikv.client.txn.writes.coordinator import CommitCoordinator
-from pytikv.tools.simulation import simulate
 from tests.application import runs
 from tests.application.runs import run_app, run_at, run_focused, seed_with
 from tests.application.workload.focus import APPLICATION, CONFLICTS, JOBS, LOGS, WRITES, Focus
 from tests.simulate import KINDS
+from tests.simulation import simulate
 from tests.support.seed_order import starting_at
 
 

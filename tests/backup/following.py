@@ -12,7 +12,7 @@ import threading
 import pytikv
 from pytikv.backup import Follow, restore
 from pytikv.client.handover import connect_for_admin
-from pytikv.tools.simulation.watch_judge import Delivery
+from tests.simulation.watch_judge import Delivery
 from tests.support.waiting import until
 
 

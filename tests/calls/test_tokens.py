@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 import pytikv
-from pytikv.tools.simulation.fleet import URL
 from pytikv.wire.request_headers import RequestHeaders
 from pytikv.wire.ways import join_way
+from tests.simulation.fleet import URL
 from tests.support.serving import Serving
 
 

@@ -12,7 +12,7 @@ from pytikv.client.pages import Paging
 from pytikv.observe import telemetry
 from pytikv.rt.clock import ambient_clock
 from pytikv.testing.sim import World
-from pytikv.tools.simulation.fleet import URL, Fleet
+from tests.simulation.fleet import URL, Fleet
 from tests.support.older_tikv import OWN_REGIONS
 
 KINDS = {"raw": pytikv.AsyncRawClient, "txn": pytikv.AsyncTransactionClient}

@@ -17,10 +17,10 @@ from pytikv.client.regions.features import Feature
 from pytikv.cluster import LocalCluster
 from pytikv.rt.aio import AioRuntime
 from pytikv.testing.isolation import TxnHistory, TxnStatus, check_bank, check_isolation
-from pytikv.tools.simulation.store_records import settle
-from pytikv.tools.simulation.txn_simulation import account_totals
-from pytikv.tools.simulation.txn_workload import TxnProcess, TxnRunOptions, TxnWorkload
 from tests.cluster.faults import PATIENCE_S, Faults
+from tests.simulation.store_records import settle
+from tests.simulation.txn_simulation import account_totals
+from tests.simulation.txn_workload import TxnProcess, TxnRunOptions, TxnWorkload
 
 pytestmark = [pytest.mark.long(on_tikv=True), pytest.mark.process, pytest.mark.timeout(900)]
 

@@ -17,10 +17,10 @@ from pytikv import Outcome
 from pytikv.client.txn.writes import coordinator
 from pytikv.cluster import LocalCluster
 from pytikv.rt.aio import AioRuntime
-from pytikv.tools.simulation.serial_history import replay
-from pytikv.tools.simulation.serial_workload import KEYS, SerialProcess
-from pytikv.tools.simulation.txn_workload import TxnRunOptions
 from tests.cluster.faults import PATIENCE_S, Faults
+from tests.simulation.serial_history import replay
+from tests.simulation.serial_workload import KEYS, SerialProcess
+from tests.simulation.txn_workload import TxnRunOptions
 
 pytestmark = [pytest.mark.long(on_tikv=True), pytest.mark.process, pytest.mark.timeout(900)]
 

@@ -19,8 +19,8 @@ from pytikv.client.raw.client import AsyncRawClient
 from pytikv.observe import telemetry, tracing
 from pytikv.observe.attribution import Part
 from pytikv.testing.sim import Link, World
-from pytikv.tools.simulation.fleet import URL, Fleet
-from pytikv.tools.simulation.simulated import ignore_leftovers
+from tests.simulation.fleet import URL, Fleet
+from tests.simulation.simulated import ignore_leftovers
 
 RTT_S = 0.01
 SLOW_S = 1.0

@@ -14,8 +14,8 @@ import pytikv
 from pytikv.observe import metrics, telemetry
 from pytikv.observe.telemetry import CallRecord
 from pytikv.testing.server import ServerProcess
-from pytikv.tools.simulation.fleet import URL
-from pytikv.tools.simulation.overload import LoadRun
+from tests.simulation.fleet import URL
+from tests.simulation.overload import LoadRun
 from tests.support.load_runs import within
 from tests.support.recording_sink import RecordingSink
 from tests.support.scraping import counts, samples

@@ -87,7 +87,7 @@ def test_each_ignore_for_a_type_checker_has_its_code_and_a_reason() -> None:
 
 
 def test_the_tests_have_the_folders_of_the_source() -> None:
-    others = ("application", "conformance", "interop", "project", "support")
+    others = ("application", "conformance", "interop", "project", "simulation", "support")
     folders = {path.parent.relative_to(ROOT / "tests") for path in (ROOT / "tests").rglob("test_*.py")}
     mirrored = [folder for folder in folders if not any(folder.is_relative_to(other) for other in others)]
     # A module with many tests may have a folder too.

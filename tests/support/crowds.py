@@ -17,8 +17,8 @@ from pytikv.server.config import ServeConfig
 from pytikv.server.engine.interface import CF_LOCK
 from pytikv.server.serve import Server
 from pytikv.testing.sim import Link, World
-from pytikv.tools.simulation.disk import Disk
-from pytikv.tools.simulation.simulated import ignore_leftovers
+from tests.simulation.disk import Disk
+from tests.simulation.simulated import ignore_leftovers
 
 TRIP_S = 0.001
 

@@ -10,9 +10,9 @@ from pytikv.server.config import ServeConfig
 from pytikv.server.feed.hub import FeedSettings
 from pytikv.server.serve import Server
 from pytikv.testing.sim import World
-from pytikv.tools.simulation.disk import Disk
 from pytikv.wire.channel import ClientChannel
 from pytikv.wire.errors import RpcError, Status
+from tests.simulation.disk import Disk
 
 INTERVAL_S = 0.1
 MULTIPLEXED = [("features", "stream-multiplexing")]

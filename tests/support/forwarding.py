@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pytikv.tools.simulation.fleet import store_name
+from tests.simulation.fleet import store_name
 
 
 def refuse(scene, number):

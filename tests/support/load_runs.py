@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable
 
-from pytikv.tools.simulation.overload import LoadRun
+from tests.simulation.overload import LoadRun
 
 
 async def within[T](run: LoadRun, name: str, work: Awaitable[T]) -> T:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytikv
-from pytikv.tools.simulation.fleet import URL
+from tests.simulation.fleet import URL
 
 
 def run(fleet, rt, options, use):

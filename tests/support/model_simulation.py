@@ -17,9 +17,9 @@ from pytikv.codec import api
 from pytikv.codec.tuples import encode
 from pytikv.errors import CommitUndetermined, TikvError
 from pytikv.testing.sim import SimRuntime
-from pytikv.tools.simulation.simulated import SimulatedRun
-from pytikv.tools.simulation.txn_simulation import _LOCK_LIVES_S, _TxnNemesis
-from pytikv.tools.simulation.txn_workload import TxnRunOptions
+from tests.simulation.simulated import SimulatedRun
+from tests.simulation.txn_simulation import _LOCK_LIVES_S, _TxnNemesis
+from tests.simulation.txn_workload import TxnRunOptions
 
 
 class Tally:

@@ -15,8 +15,8 @@ import enum
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from pytikv.tools.simulation.capacity import Capacity
-from pytikv.tools.simulation.overload import REGIONS, Answer, LoadRun, between, errors_of, goodput, percentile
+from tests.simulation.capacity import Capacity
+from tests.simulation.overload import REGIONS, Answer, LoadRun, between, errors_of, goodput, percentile
 
 _VICTIM: Final = 1
 _LOOK_UPS_S: Final = 1.0  # clients look up regions in the first second

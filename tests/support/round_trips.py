@@ -11,7 +11,7 @@ from pytikv.model import Sequence, Table
 from pytikv.server.config import ServeConfig
 from pytikv.server.serve import Server
 from pytikv.testing.sim import Link, World
-from pytikv.tools.simulation.disk import Disk
+from tests.simulation.disk import Disk
 
 TRIP_S = 0.0002
 PAUSE_S = 3

@@ -9,9 +9,9 @@ import pytest
 
 from pytikv.client.raw.client import AsyncRawClient
 from pytikv.testing.sim import Link, SimRuntime, World
-from pytikv.tools.simulation.capacity import Capacity
-from pytikv.tools.simulation.fleet import URL, Fleet
-from pytikv.tools.simulation.simulated import errors_logged, forget_locals, ignore_leftovers
+from tests.simulation.capacity import Capacity
+from tests.simulation.fleet import URL, Fleet
+from tests.simulation.simulated import errors_logged, forget_locals, ignore_leftovers
 
 Script = Callable[["Scene"], Awaitable[None]]
 RTT_S = 0.002

@@ -14,8 +14,8 @@ from pytikv.client.watch.watch import AsyncWatch
 from pytikv.server.engine.interface import CF_DEFAULT, CF_WRITE
 from pytikv.server.feed.subscription import Subscription
 from pytikv.server.storage.txn_storage import TxnStorage
-from pytikv.tools.simulation.store_records import RecordingEngine
-from pytikv.tools.simulation.watch_judge import Delivery, _by_key, _fact, differences, early_changes, versions_of
+from tests.simulation.store_records import RecordingEngine
+from tests.simulation.watch_judge import Delivery, _by_key, _fact, differences, early_changes, versions_of
 
 MARKS = {
     "breaks_watches": "lets a watch differ from the store on purpose: a destroyed range, a script or a planted fault"

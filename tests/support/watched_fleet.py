@@ -14,9 +14,9 @@ from pytikv.codec import memcomparable
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import tikvpb_pb2 as tikvpb
 from pytikv.testing.sim import SimRuntime, World
-from pytikv.tools.simulation.fleet import URL, Fleet
 from pytikv.wire import server
 from pytikv.wire.server import CallInfo, ServerConnection, Streaming, Unary
+from tests.simulation.fleet import URL, Fleet
 
 
 @dataclasses.dataclass

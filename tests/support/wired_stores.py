@@ -13,7 +13,7 @@ from pytikv.server.raftstore.activity import Timing
 from pytikv.server.raftstore.peer_log import LogLimits
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.testing.sim import SimRuntime, World
-from pytikv.tools.simulation.disk import Disk
+from tests.simulation.disk import Disk
 from tests.support.waiting import until_async
 
 

@@ -21,7 +21,6 @@ from unittest import mock
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import CheckViolation, RowExists, SchemaError, UniqueViolation
 from pytikv.model.storage import registry
-from pytikv.tools.simulation.simulated import Outcome, SimulationOptions
 from tests.application.record_kinds import prelude, programs
 from tests.application.record_kinds.conditions import draw_rules
 from tests.application.record_kinds.fields import Draw, Type, list_of, spelled
@@ -29,6 +28,7 @@ from tests.application.record_kinds.limits import KEY_FORMATS, KINDS, Variant
 from tests.application.record_kinds.reference import Inapplicable, Model, Refused, Row, Rule
 from tests.application.record_kinds.results import canonical, plain
 from tests.application.record_kinds.steps import Step, draw_steps
+from tests.simulation.simulated import Outcome, SimulationOptions
 
 STEPS = 60
 _SHOWN_FINDINGS = 2

@@ -19,9 +19,9 @@ from pytikv.rt.aio import AioRuntime
 from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.shared import SharedFuture
 from pytikv.testing.sim import Link, World
-from pytikv.tools.simulation.fleet import URL, Fleet, store_name
 from pytikv.wire.channel import ClientChannel
 from tests.client.watch.conftest import QUICK
+from tests.simulation.fleet import URL, Fleet, store_name
 from tests.support.serving import Serving
 from tests.support.waiting import error_at_timeout
 

@@ -18,7 +18,7 @@ from pytikv.client.regions.store_config import StoreConfigs
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.testing.sim import World
 from pytikv.testing.sim_network import Link
-from pytikv.tools.simulation.fleet import URL, Fleet, store_name
+from tests.simulation.fleet import URL, Fleet, store_name
 from tests.support.every_call import CALLS, Clients, done, inside, run_now
 
 OUTAGE = (pytikv.ConnectionFailed, pytikv.DeadlineExceeded, pytikv.RegionUnavailable)

@@ -13,8 +13,8 @@ from pytikv.client.regions.stores import CachedStore
 from pytikv.proto import health_pb2
 from pytikv.server import health
 from pytikv.server.services import forwarding as server
-from pytikv.tools.simulation.capacity import Station
-from pytikv.tools.simulation.fleet import store_name
+from tests.simulation.capacity import Station
+from tests.simulation.fleet import store_name
 from tests.support.forwarding import drop, forwarded, forwarder_of, refuse, store_of
 from tests.support.recording_sink import recorder
 from tests.support.region_rpcs import TO_A_REGION

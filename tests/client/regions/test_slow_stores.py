@@ -10,8 +10,8 @@ from prometheus_client import CollectorRegistry
 from pytikv import metrics
 from pytikv.client.regions.slowness import Pace, blames_follower, judge, needs_copy
 from pytikv.testing.sim import Link
-from pytikv.tools.simulation.capacity import Capacity
-from pytikv.tools.simulation.fleet import store_name
+from tests.simulation.capacity import Capacity
+from tests.simulation.fleet import store_name
 from tests.support.cases import in_turn
 from tests.support.recording_sink import recorder
 from tests.support.scenes import RTT_S, play

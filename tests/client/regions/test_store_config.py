@@ -20,8 +20,8 @@ from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.settings.client_config import ClientConfig
 from pytikv.testing.sim import World
 from pytikv.testing.sim_network import Link
-from pytikv.tools.simulation.fleet import URL, Fleet, store_name
 from pytikv.types import Store
+from tests.simulation.fleet import URL, Fleet, store_name
 
 REFUSAL = "Api version in request does not match with TiKV storage, cmd: raw_get, storage: {}, request: V1ttl"
 """The message of TiKV 5.4 to 9.0."""

@@ -8,8 +8,8 @@ import pytikv
 from pytikv.client.connections.slots import NoFreeConnection
 from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.tools.simulation.fleet import store_name
 from pytikv.wire.errors import ConnectionLost, MessageTooLarge, RpcError, Status
+from tests.simulation.fleet import store_name
 
 
 def region_error(name):

@@ -7,9 +7,9 @@ import ssl
 import pytest
 
 from pytikv import ConnectionFailed
-from pytikv.tools.simulation.fleet import store_name
 from pytikv.wire.client_connection import ClientConnection
 from pytikv.wire.diagnose import explain_connect_error
+from tests.simulation.fleet import store_name
 from tests.support.scenes import play
 
 __all__ = ["play"]

@@ -20,9 +20,9 @@ from pytikv.codec import api
 from pytikv.errors import Outcome
 from pytikv.observe import telemetry
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.tools.simulation.fleet import URL, store_name
 from pytikv.wire.errors import MessageTooLarge, Status
 from tests.client.requests.first_attempts import COMMON, FAULTS, SETTINGS, prepare
+from tests.simulation.fleet import URL, store_name
 from tests.support.scenes import play
 
 __all__ = ["play"]

@@ -8,8 +8,8 @@ import pytikv
 from pytikv import Outcome
 from pytikv.client.connections import rpcs
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.tools.simulation.fleet import store_name
 from pytikv.wire.errors import ConnectionLost
+from tests.simulation.fleet import store_name
 from tests.support.cases import in_turn
 from tests.support.forwarding import drop, forwarded, forwarder_of, refuse
 from tests.support.region_rpcs import ONE_OF_EACH_KIND, TO_A_REGION, name_of

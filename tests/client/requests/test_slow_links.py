@@ -8,8 +8,8 @@ import pytest
 
 import pytikv
 from pytikv.testing.sim_network import Network, SimTransport
-from pytikv.tools.simulation.fleet import store_name
 from pytikv.wire.http2.frames import Http2Config
+from tests.simulation.fleet import store_name
 from tests.support.scenes import play
 
 __all__ = ["play"]

@@ -9,7 +9,7 @@ from pytikv import BulkheadPolicy, Overloaded
 from pytikv.client.connections.rpcs import KV_COMMIT
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.testing.sim import Link
-from pytikv.tools.simulation.fleet import URL, store_name
+from tests.simulation.fleet import URL, store_name
 from tests.support.cases import in_turn
 from tests.support.every_call import CALLS, Clients, prepare, run_now
 

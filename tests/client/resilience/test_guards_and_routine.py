@@ -18,7 +18,7 @@ from pytikv import (
 )
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.testing.sim import World
-from pytikv.tools.simulation.fleet import URL, Fleet
+from tests.simulation.fleet import URL, Fleet
 
 GUARDS = {"breaker": True, "bulkhead": 64, "adaptive_limit": True, "retry_budget": 0.1}
 each_guard = pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from pytikv import Overloaded
 from pytikv.client.resilience.hedging import Hedger, Percentile, race
 from pytikv.testing.sim import World
-from pytikv.tools.simulation.overload import LoadRun, between, errors_of, percentile
+from tests.simulation.overload import LoadRun, between, errors_of, percentile
 
 
 @settings(max_examples=50, deadline=None)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pytikv.tools.simulation.overload import LoadRun, errors_of
+from tests.simulation.overload import LoadRun, errors_of
 
 CRASHED_AT = 3.0
 PATIENT = {"timeout": 20.0}

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from pytikv.errors import TikvError
-from pytikv.tools.simulation.capacity import Capacity
-from pytikv.tools.simulation.overload import LoadRun
+from tests.simulation.capacity import Capacity
+from tests.simulation.overload import LoadRun
 from tests.support.cases import in_turn
 from tests.support.load_runs import within
 from tests.support.outages import OutageOptions, Phases, StoreFault, StormOptions, run_outage, run_storm

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from pytikv.errors import TikvError
-from pytikv.tools.simulation.fleet import Fleet
-from pytikv.tools.simulation.overload import LoadRun, between, errors_of, percentile
+from tests.simulation.fleet import Fleet
+from tests.simulation.overload import LoadRun, between, errors_of, percentile
 from tests.support.load_runs import within
 
 TIMEOUT_S = 1.0

@@ -18,7 +18,7 @@ from pytikv import (
     RetryPolicy,
 )
 from pytikv.observe import telemetry
-from pytikv.tools.simulation.capacity import Capacity
+from tests.simulation.capacity import Capacity
 
 QUICK = BreakerPolicy(window_s=5.0, min_calls=5, slow_s=0.5, open_s=1.0, open_cap_s=8.0, probes=2)
 

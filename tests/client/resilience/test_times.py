@@ -9,8 +9,8 @@ import pytest
 import pytikv
 from pytikv.errors import DeadlineExceeded, Outcome
 from pytikv.testing.sim import Link
-from pytikv.tools.simulation.fleet import PD, store_name
-from pytikv.tools.simulation.overload import LoadRun, errors_of
+from tests.simulation.fleet import PD, store_name
+from tests.simulation.overload import LoadRun, errors_of
 from tests.support.load_runs import within
 
 RTT_S = 0.1

@@ -11,8 +11,8 @@ import pytest
 import pytikv
 from pytikv.errors import TikvError
 from pytikv.testing.sim import Link, World
-from pytikv.tools.simulation.fleet import PD, URL, Fleet
-from pytikv.tools.simulation.simulated import ignore_leftovers
+from tests.simulation.fleet import PD, URL, Fleet
+from tests.simulation.simulated import ignore_leftovers
 
 CLIENT = "client"
 

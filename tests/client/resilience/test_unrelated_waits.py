@@ -10,9 +10,9 @@ import pytest
 from pytikv import AsyncRawClient, AsyncTransactionClient, ConnectionFailed, TikvError
 from pytikv.codec import memcomparable
 from pytikv.testing.sim import World
-from pytikv.tools.simulation.fleet import PD, URL, Fleet, pd_routes, store_name
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import Unary
+from tests.simulation.fleet import PD, URL, Fleet, pd_routes, store_name
 
 
 @pytest.fixture
@@ -207,7 +207,7 @@ def test_connect_waits_for_an_election_once_a_member_has_responded(
         return {**routes, refused: Unary(handle)}
 
     over = rt.now() + election_s
-    monkeypatch.setattr("pytikv.tools.simulation.fleet.pd_routes", with_election)
+    monkeypatch.setattr("tests.simulation.fleet.pd_routes", with_election)
     start_fleet(world)
     took_s, error = world.run(time_of_connect(rt))
     assert (error is None) is succeeds

@@ -8,8 +8,8 @@ import pytest
 
 from pytikv.codec.api import NULL_KEYSPACE_ID
 from pytikv.proto import resource_manager_pb2 as rmpb
-from pytikv.tools.simulation.overload import LoadRun, errors_of, goodput
 from tests.client.resource_control.groups import settings
+from tests.simulation.overload import LoadRun, errors_of, goodput
 
 READ_RU = 0.125 + 0.35
 

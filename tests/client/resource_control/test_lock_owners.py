@@ -6,8 +6,8 @@ import pytikv
 from pytikv.codec import memcomparable
 from pytikv.codec.api import NULL_KEYSPACE_ID
 from pytikv.testing.sim import World
-from pytikv.tools.simulation.fleet import Fleet
 from tests.client.resource_control.groups import settings
+from tests.simulation.fleet import Fleet
 from tests.support.lock_holders import add, holding, run
 
 OPTIONS = {"resource_control": True, "resource_group": "poor"}

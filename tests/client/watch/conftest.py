@@ -15,8 +15,8 @@ from pytikv.server import serve
 from pytikv.server.config import ServeConfig
 from pytikv.server.feed.hub import FeedSettings
 from pytikv.testing.sim import World
-from pytikv.tools.simulation.disk import Disk
 from tests.client.watch.watched import Watched
+from tests.simulation.disk import Disk
 from tests.support.places import EMBEDDED
 from tests.support.waiting import until_async
 

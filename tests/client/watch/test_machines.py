@@ -15,7 +15,7 @@ from pytikv.client.watch.subscriptions import Stream
 from pytikv.codec.api import ABOVE_ALL
 from pytikv.errors import WatchBroken
 from pytikv.proto.cdcpb_pb2 import Event
-from pytikv.tools.simulation.watch_judge import Delivery, differences
+from tests.simulation.watch_judge import Delivery, differences
 
 KEYS = [bytes([key]) for key in b"abcdefghij"]
 START, END = b"b", b"j"

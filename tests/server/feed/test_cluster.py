@@ -8,8 +8,8 @@ from pytikv.codec import memcomparable
 from pytikv.proto import eraftpb_pb2 as eraftpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import pdpb_pb2 as pdpb
-from pytikv.tools.simulation.cluster_simulation import ClusterTxnRun
-from pytikv.tools.simulation.txn_workload import TxnRunOptions
+from tests.simulation.cluster_simulation import ClusterTxnRun
+from tests.simulation.txn_workload import TxnRunOptions
 from tests.support.feed_calls import FeedCall, Writer, errors_of, registration, resolved_of, told
 
 INITIALIZED = ("INITIALIZED", b"", b"", b"")

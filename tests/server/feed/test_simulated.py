@@ -9,11 +9,11 @@ import dataclasses
 
 import pytest
 
-from pytikv.tools.simulation.cluster_simulation import ClusterTxnRun, milder
-from pytikv.tools.simulation.txn_simulation import TxnRun
-from pytikv.tools.simulation.txn_workload import TxnRunOptions
 from pytikv.types import KeyRange
 from pytikv.wire.errors import RpcError
+from tests.simulation.cluster_simulation import ClusterTxnRun, milder
+from tests.simulation.txn_simulation import TxnRun
+from tests.simulation.txn_workload import TxnRunOptions
 from tests.support.feed_calls import FeedCall, registration
 from tests.support.feed_witness import Witness, stored_versions
 

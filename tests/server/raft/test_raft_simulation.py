@@ -9,7 +9,7 @@ import pytest
 from pytikv.server.raft import election, members, replication, state
 from pytikv.server.raft.log import RaftLog
 from pytikv.server.raft.messages import NO_ID, Message
-from pytikv.tools.simulation.raft_simulation import BrokenPromise, RaftOptions, run_raft
+from tests.simulation.raft_simulation import BrokenPromise, RaftOptions, run_raft
 
 SEEDS = 60
 MUTANT_SEEDS = 200

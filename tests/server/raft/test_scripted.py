@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from pytikv.tools.simulation.raft_script import run_script
+from tests.simulation.raft_script import run_script
 
 SCRIPTS = sorted((Path(__file__).parent / "scripts").glob("*.txt"))
 

@@ -12,7 +12,7 @@ from pytikv.server.raftstore.context import StoreContext, TimestampPool
 from pytikv.server.raftstore.leaders import Leaders
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.storage.api_version import ApiVersion
-from pytikv.tools.simulation.disk import Disk
+from tests.simulation.disk import Disk
 from tests.support.wired_stores import REGION, Wire
 
 NOW_TS = 1 << 40

@@ -26,8 +26,8 @@ from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.serving import Serving
 from pytikv.server.services.txn import _RPCS, _message
 from pytikv.server.store_server import StoreServer
-from pytikv.tools.simulation.cluster_simulation import run_cluster_txn
-from pytikv.tools.simulation.txn_workload import TxnRunOptions
+from tests.simulation.cluster_simulation import run_cluster_txn
+from tests.simulation.txn_workload import TxnRunOptions
 from tests.support.served_stores import Cluster, calls, run
 from tests.support.waiting import until_async
 

@@ -8,8 +8,8 @@ from pytikv.proto import eraftpb_pb2 as eraftpb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.server.raftstore.leaders import Leaders
 from pytikv.server.raftstore.peer import Peer
-from pytikv.tools.simulation.disk import Disk
 from tests.server.raftstore.driving import NOW_TS, leaders_of
+from tests.simulation.disk import Disk
 from tests.support.wired_stores import REGION, Wire, member, run
 
 

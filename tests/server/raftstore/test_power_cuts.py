@@ -15,7 +15,7 @@ from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.peer_log import LogLimits
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.regions import split_parts
-from pytikv.tools.simulation.disk import Disk
+from tests.simulation.disk import Disk
 from tests.support.wired_stores import REGION, Wire, member, run
 
 STORES = (1, 2, 3)

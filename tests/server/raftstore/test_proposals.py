@@ -16,8 +16,8 @@ from pytikv.server.raftstore.service import CommitGate
 from pytikv.server.raftstore.serving import ProposalLost
 from pytikv.server.services.errors import Durable
 from pytikv.server.services.on_loop import Tell
-from pytikv.tools.simulation.disk import Disk
 from tests.server.raftstore.driving import leaders_of
+from tests.simulation.disk import Disk
 from tests.support.wired_stores import REGION, Wire, run
 
 

@@ -30,8 +30,8 @@ from pytikv.server.storage.raw import open_raw
 from pytikv.server.storage.txn_storage import TxnStorage
 from pytikv.server.storage.txn_waits import Done, Waiting
 from pytikv.testing.sim import World
-from pytikv.tools.simulation.cluster_simulation import run_cluster_raw
 from pytikv.types import LOGICAL_BITS, CompareAndSwap
+from tests.simulation.cluster_simulation import run_cluster_raw
 from tests.support.txn_client import on_done
 
 FORCE_LOCK = kvrpcpb.PessimisticLockWakeUpMode.WakeUpModeForceLock

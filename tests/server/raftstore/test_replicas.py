@@ -18,8 +18,8 @@ from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.peer_log import LogLimits
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.regions import RegionError, split_parts
-from pytikv.tools.simulation.disk import Disk
 from tests.server.raftstore.driving import REMOVE, Recorder, done, started
+from tests.simulation.disk import Disk
 from tests.support.wired_stores import REGION, Wire, member, run
 
 

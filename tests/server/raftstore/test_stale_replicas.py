@@ -8,8 +8,8 @@ from pytikv.proto import eraftpb_pb2 as eraftpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.server.raftstore.pd_worker import is_stale
-from pytikv.tools.simulation.disk import Disk, DiskFull
 from tests.server.raftstore.driving import REMOVE, done, started
+from tests.simulation.disk import Disk, DiskFull
 from tests.support.wired_stores import REGION, Wire, member, run
 
 ADD = pdpb.ChangePeer(peer=member(2), change_type=eraftpb.AddLearnerNode)

@@ -10,7 +10,7 @@ import pytikv
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server.raftstore.activity import Timing
 from pytikv.server.raftstore.peer_log import LogLimits
-from pytikv.tools.simulation.disk import Disk
+from tests.simulation.disk import Disk
 from tests.support import served_stores
 from tests.support.wired_stores import REGION, Wire, member, run
 

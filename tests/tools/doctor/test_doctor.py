@@ -34,7 +34,7 @@ from pytikv.tools.doctor.evidence import StoreLatency
 from pytikv.tools.doctor.examine import CHECKS, examine
 from pytikv.tools.doctor.gather import expiry_of
 from pytikv.tools.doctor.site import open_site
-from pytikv.tools.simulation.fleet import PD, URL
+from tests.simulation.fleet import PD, URL
 from tests.support.paths import ROOT
 from tests.support.ports import free_port
 from tests.support.scenes import play

@@ -14,7 +14,7 @@ from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server.services.kv_service import KvService
 from pytikv.testing.sim import World
-from pytikv.tools.simulation.fleet import URL, Fleet
+from tests.simulation.fleet import URL, Fleet
 from tests.support import served_stores
 from tests.support.places import leave_locks, place
 from tests.support.waiting import until, until_async

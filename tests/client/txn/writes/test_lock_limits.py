@@ -12,7 +12,7 @@ from pytikv.client.txn.writes import lock_requests
 from pytikv.codec import memcomparable
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.testing.sim import World
-from pytikv.tools.simulation.fleet import Fleet
+from tests.simulation.fleet import Fleet
 from tests.support.lock_holders import add, holding, run
 from tests.support.places import EMBEDDED
 from tests.support.waiting import until

@@ -6,7 +6,7 @@ import pytest
 
 import pytikv
 from pytikv.testing.sim_network import Link, Network, SimTransport
-from pytikv.tools.simulation.fleet import URL, store_name
+from tests.simulation.fleet import URL, store_name
 from tests.support.scenes import play
 
 __all__ = ["play"]

@@ -10,8 +10,8 @@ import threading
 import pytest
 
 from pytikv import Outcome
-from pytikv.tools.simulation.serial_history import Played, Scan, Write, replay
 from tests.client.txn.retries.retrying_call import one_rule
+from tests.simulation.serial_history import Played, Scan, Write, replay
 from tests.support.releases import RELEASES, environment_of
 from tests.support.waiting import until
 
