@@ -36,6 +36,7 @@ from pytikv.rt.clock import monotonic, system_time, wall_time
 from pytikv.rt.forks import FORKED, in_child, is_same_process, notice_fork
 from pytikv.rt.interface import Extend, Future, Runtime, SharedFutureLike, StreamProtocol, WithoutLeases, wake
 from pytikv.rt.names import connect_to_name
+from pytikv.rt.readiness import READ, new_poller
 from pytikv.rt.sockets import reset_on_close
 from pytikv.rt.tls import TlsContext
 
@@ -369,6 +370,9 @@ class AioRuntime(WithoutLeases):
         self._connected.add(adaptor)
         return adaptor
 
+    def has_unread_input(self, transport: Any) -> bool:
+        return cast("AioTransport", transport).has_unread_input()
+
     async def listen(
         self, host: str, port: int, factory: Callable[[], StreamProtocol], *, tls: TlsContext | None = None
     ) -> AioListener:
@@ -460,6 +464,18 @@ class AioTransport(asyncio.BaseProtocol):
         """Called by asyncio when the buffer is below its low-water mark again."""
         self._full = False
         self._protocol.writable()
+
+    def has_unread_input(self) -> bool:
+        """See `Runtime.has_unread_input`."""
+        if self.is_lost:
+            return False
+        raw = self._transport.get_extra_info("socket")
+        # The loop reports the end some turns after it has closed the socket, especially with TLS.
+        if self._transport.is_closing() or raw is None or raw.fileno() < 0:
+            return True
+        poller = new_poller()
+        poller.register(raw.fileno(), READ)
+        return bool(poller.poll(0))
 
     def write(self, data: bytes) -> bool:
         if not self.is_lost:

@@ -41,7 +41,7 @@ from pytikv.rt.clock import monotonic, system_time, wall_time
 from pytikv.rt.connecting import open_connection
 from pytikv.rt.forks import FORKED, in_child, is_same_process, notice_fork
 from pytikv.rt.housekeeper import BackgroundTask, Housekeeper, HousekeeperLoop, Rest, is_needed
-from pytikv.rt.interface import Extend, Future, SharedFutureLike, StreamProtocol
+from pytikv.rt.interface import RECHECK_AFTER_S, Extend, Future, SharedFutureLike, StreamProtocol
 from pytikv.rt.locks import release_leaked
 from pytikv.rt.polling import CallScope, SocketLoop
 from pytikv.rt.sockets import SocketTransport
@@ -89,7 +89,6 @@ class WorkerExit:
 
 
 _GRACE_S: Final = 1.0
-_RECHECK_AFTER_S: Final = 0.1
 
 
 class CallLoop(SocketLoop):
@@ -438,9 +437,12 @@ class CallerRuntime:
         loop.adopt(transport)
         if type(loop) is not CallLoop:
             self._note_lease(loop, transport)
-        if monotonic() - transport.idle_since > _RECHECK_AFTER_S:
+        if monotonic() - transport.idle_since > RECHECK_AFTER_S:
             while transport.receive():
                 pass
+
+    def has_unread_input(self, transport: Any) -> bool:
+        return False
 
     def _note_lease(self, loop: CallLoop | HousekeeperLoop, transport: SocketTransport) -> None:
         if type(loop) is not CallLoop and loop.scope is not None:

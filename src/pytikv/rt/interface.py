@@ -21,12 +21,15 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Coroutine, Generator
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from pytikv.rt.tls import TlsContext
 
 Extend = Callable[[], float | None] | None
 """See `Runtime.with_deadline`."""
+
+RECHECK_AFTER_S: Final = 0.1
+"""If a connection was unused for so long, what has arrived on it is read before the next request is written."""
 
 
 class Future[T](Protocol):
@@ -274,6 +277,14 @@ class Runtime(Protocol):
         """
         ...
 
+    def has_unread_input(self, transport: Transport) -> bool:
+        """Return True if data or the connection's end has arrived, and the loop has not yet told the protocol.
+
+        This costs a system call in `rt.aio`. It is always False in `rt.caller`, where `attach` delivers the input,
+        and in a simulation.
+        """
+        ...
+
     def detach(self, transport: Transport) -> None:
         """End the lease (`rt.caller`; elsewhere a no-op)."""
         ...
@@ -315,6 +326,9 @@ class WithoutLeases:
 
     def attach(self, transport: object) -> None:
         """See `Runtime.attach`: connections are shared here."""
+
+    def has_unread_input(self, transport: Any) -> bool:
+        return False
 
     def detach(self, transport: object) -> None:
         """See `Runtime.detach`: connections are shared here."""

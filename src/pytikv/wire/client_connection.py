@@ -10,6 +10,9 @@ After `authorize`, new streams carry the new credential. A BatchCommands stream 
 A connection on which a request got no response ends with a reset. After a normal close, the kernel would deliver the
 request when a cut link returns, and a write that was repeated meanwhile would then overwrite later ones.
 
+An event loop reads nothing while it is stopped or blocked, and the server closes a connection whose PING gets no
+response. A write to that connection would have an unknown outcome. So call `catch_up` before you rely on `usable`.
+
 Nothing waits for the peer's acknowledgement of our SETTINGS, and only `waits_for_settings` for its own.
 """
 
@@ -20,7 +23,7 @@ from collections import deque
 from typing import Final
 
 from pytikv._support.interrupts import pass_interrupt
-from pytikv.rt.interface import Future, Runtime, Transport, wake
+from pytikv.rt.interface import RECHECK_AFTER_S, Future, Runtime, Transport, wake
 from pytikv.rt.timers import LazyTimer
 from pytikv.rt.tls import TlsContext
 from pytikv.wire import grpc
@@ -36,6 +39,8 @@ from pytikv.wire.progress import Progress
 from pytikv.wire.request_headers import Metadata, RequestHeaders
 
 _PONG_MARK: Final = b"pytikv\x00\x01"
+_CATCH_UP_TURNS: Final = 10
+"""A connection's end reaches us within so many turns of the loop. A long response may keep input coming for longer."""
 
 
 class ClientConnection(ConnectionHandler):
@@ -70,7 +75,7 @@ class ClientConnection(ConnectionHandler):
         self._headers = RequestHeaders(address, self.config.token_without_tls, self.config.locate)
         self._timer = LazyTimer(rt, self._tick)
         self._keepalive = Keepalive(self.config.keepalive, self.config.keepalive_timeout, rt.now())
-        self.used_at = self.opened_at = rt.now()
+        self.used_at = self.opened_at = self._checked_at = rt.now()
         self._is_doubtful = False
         """On an exclusive runtime: whether the last call got no response and nothing has arrived since."""
         self.has_timed_out = False
@@ -139,6 +144,26 @@ class ClientConnection(ConnectionHandler):
     def idle_since(self) -> float:
         """When a call last started or data last arrived, by `rt.now()`."""
         return max(self.used_at, self._keepalive.heard)
+
+    def is_behind(self) -> bool:
+        """Return True if `usable` may be outdated, because the event loop has not read all that has arrived.
+
+        Only a connection that was unused for `RECHECK_AFTER_S` is polled, so a busy one makes no system call.
+        """
+        now = self.rt.now()
+        # Recent input proves nothing, because the loop reads a last PING one turn before the connection's end.
+        is_recent = now - max(self.used_at, self._checked_at) <= RECHECK_AFTER_S
+        if not is_recent and self.usable and self.transport is not None and self.rt.has_unread_input(self.transport):
+            return True
+        self._checked_at = now
+        return False
+
+    async def catch_up(self) -> None:
+        """Let the event loop read what has arrived while the connection was unused, such as GOAWAY or its end."""
+        for _ in range(_CATCH_UP_TURNS):
+            if not self.is_behind():
+                return
+            await self.rt.sleep(0)
 
     async def close(self) -> None:
         """Close the connection. Calls in flight fail. Idempotent."""

@@ -76,7 +76,8 @@ class ConnectionPool:
         self._channels = (LeasedChannels if rt.exclusive_connections else SharedChannels)(rt, self._settings, tls)
         self._connector = self._channels.connector
         self._addresses = self._connector.addresses
-        self.attach = self._connector.attach
+        self.attach: Callable[[ClientChannel], bool] = self._channels.attach
+        """Prepares a channel that was kept between calls. If it returns False, ask for another channel."""
         self.limit_pings = self._connector.limit_pings
         self.now: Callable[[], float] = rt.now
         self.channel: GetChannel = self._channels.channel
@@ -260,6 +261,7 @@ class LeasedChannels:
         self._rt = rt
         self._idle_timeout_s = settings.idle_timeout_s
         self.connector = Connector(rt, settings, tls, self._pop_idle)
+        self.attach = self.connector.attach
         self._addresses = self.connector.addresses
         self._slots = self.connector.slots
         self._lock = mutex()

@@ -17,7 +17,7 @@ from pytikv.client.connections.connector import Address, Connector, PoolSettings
 from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.connections.slots import Owner
 from pytikv.errors import ClientClosed, ConnectionFailed, DeadlineExceeded, Overloaded
-from pytikv.rt.interface import Runtime
+from pytikv.rt.interface import RECHECK_AFTER_S, Runtime
 from pytikv.rt.timers import LazyTimer
 from pytikv.rt.tls import TlsContext
 from pytikv.wire.channel import ClientChannel
@@ -35,6 +35,7 @@ class SharedChannels:
         self._rt = rt
         self._settings = settings
         self._idle_timeout_s = settings.idle_timeout_s
+        self._recent_s = min(settings.idle_timeout_s, RECHECK_AFTER_S)
         self.connector = Connector(rt, settings, tls, self._pop_idle)
         self._addresses = self.connector.addresses
         self._slots = self.connector.slots
@@ -51,8 +52,7 @@ class SharedChannels:
         if channels:
             state.cursor = cursor = (state.cursor + 1) % len(channels)
             channel = channels[cursor]
-            # The present is before the deadline, so the usual case needs no clock.
-            is_recent = deadline - channel.used_at < self._idle_timeout_s
+            is_recent = self._rt.now() - channel.used_at < self._recent_s
             if is_recent and channel.usable and channel.in_flight < self._unchecked_below:
                 return channel
         return await self._share(state, deadline)
@@ -64,6 +64,7 @@ class SharedChannels:
         for channel in state.channels:
             if channel.usable and not self.connector.is_fresh(channel):
                 channel.abort("closed because it was idle")
+            await channel.catch_up()
         while True:
             self._drop_unusable(state)
             if state.channels:
@@ -90,6 +91,10 @@ class SharedChannels:
                 raise self.connector.none_free(state.name)
             await self._rt.sleep(min(_HELD_BACK_S, deadline - self._rt.now()))
         self._unchecked_below = self._settings.busy_in_flight
+
+    def attach(self, channel: ClientChannel) -> bool:
+        """See `ConnectionPool.attach`. The caller's next call of `channel` waits until the input has been read."""
+        return not channel.is_behind()
 
     def count_streams(self, channel: ClientChannel, change: int) -> None:
         """Note that a long-lived stream on a channel has begun (1) or ended (-1)."""

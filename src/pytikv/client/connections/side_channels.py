@@ -46,6 +46,11 @@ class _Connection:
         result = self.opened.result()
         return isinstance(result, TikvError) or not result.usable
 
+    async def catch_up(self) -> None:
+        """See `ClientChannel.catch_up`."""
+        if self.opened.done() and not isinstance(channel := self.opened.result(), TikvError):
+            await channel.catch_up()
+
 
 class SideChannel:
     """The shared channel to one address. It has `batch` and `unary` like a `ClientChannel`. Thread-safe."""
@@ -103,6 +108,8 @@ class SideChannel:
     # --- in background tasks ------------------------------------------------------------------------------------------
 
     async def _send(self, send: _Send, deadline: float) -> bytes:
+        if self._connection is not None:
+            await self._connection.catch_up()
         connection, generation = self._connection, self._address.generation
         if connection is None or connection.has_ended or connection.generation != generation:
             connection = self._connection = _Connection(generation)
