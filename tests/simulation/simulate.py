@@ -10,7 +10,7 @@ Kinds: `raw` data and `txn` (transactions) on one server; `fleet`: raw data on s
 `raft`: one Raft group; `cluster-raw` and `cluster-txn`: data on stores that replicate; `watch` and
 `cluster-watch`: watches beside the transactions of `txn` and `cluster-txn`; `zones-raw` and `zones-txn`: clusters with
 cut links and slow stores, and clients that forward and divert; `serial` and `cluster-serial`: serializable
-transactions beside those of other levels; `overload`.
+transactions beside those of other levels; `sharing`: dozens of tasks on one client; `overload`.
 
 Seeds run in parallel processes (`--jobs`), on all cores by default. The exit code is 1 if a seed failed. Ctrl-C stops
 the run with exit code 130, and the summary says how to continue (`--start`).
