@@ -7,8 +7,6 @@ measured call scans rows. The figures are medians, and the two tables take turns
     python benchmarks/ageing.py [URL] [--finished 100000]          # by default a store in memory
 """
 
-from __future__ import annotations
-
 import argparse
 import dataclasses
 import itertools

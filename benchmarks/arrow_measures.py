@@ -5,8 +5,6 @@ reads versions, as TiKV does, and the client decodes a page while the store read
 time.
 """
 
-from __future__ import annotations
-
 import collections
 import dataclasses
 import datetime

@@ -8,8 +8,6 @@ indexes. A kill loses the files that are being written, so these are made small 
     python benchmarks/backup_continuing.py [ROWS [BINARIES]]      with a folder of PD and TiKV, it runs on those
 """
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import sys

@@ -7,8 +7,6 @@ plain step's memory stands beside it.
     python benchmarks/backup_measures.py PAIRS [--value-bytes N] [--store embedded|served] [--kind txn|raw] [--rounds N]
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import dataclasses

@@ -7,8 +7,6 @@ the given one, checks the backup, and restores the table beside the live one, as
 then deletes its tables and its folder. Use a store for tests, because each restore leaves a record there.
 """
 
-from __future__ import annotations
-
 import argparse
 import dataclasses
 import random

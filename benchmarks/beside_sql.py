@@ -7,8 +7,6 @@ It starts PD, one store and PostgreSQL with their default durability. Each serve
 half delays every response by 1 ms. Without a folder it starts pytikv's own servers, and only the CPU times compare.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

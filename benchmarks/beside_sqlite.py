@@ -6,8 +6,6 @@ Both sides commit durably, and have a unique index and another index. Each round
 and the shortest time of each counts. For the update and the delete of a tenth, the ORM loads each object.
 """
 
-from __future__ import annotations
-
 import argparse
 import dataclasses
 import gc

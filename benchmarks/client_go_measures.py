@@ -4,8 +4,6 @@ Each row gives the time as a multiple of client-go's, and the CPU time of both c
 pytikv's calls and instructions, which do not depend on the load of the machine.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import statistics

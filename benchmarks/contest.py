@@ -1,7 +1,5 @@
 """Comparisons over the network: contenders in separate processes use one server. Returns lines for the table."""
 
-from __future__ import annotations
-
 import dataclasses
 import statistics
 import sys

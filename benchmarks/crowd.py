@@ -13,8 +13,6 @@ returns, with or without a place, and fails if it gives up. Several clients shar
 The exit code is 1 if the stored rows break the rule, or differ from what the guests were told.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import dataclasses

@@ -8,8 +8,6 @@
 Each row writes new keys under a prefix of its own, deletes them, and then deletes the same range again.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import time

@@ -5,8 +5,6 @@ All orders were pending and are now done. The query asks for the pending orders 
     python benchmarks/deleted_entries.py [URL]          # by default a store in memory; about a minute
 """
 
-from __future__ import annotations
-
 import argparse
 import dataclasses
 import statistics

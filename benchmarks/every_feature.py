@@ -7,8 +7,6 @@ it includes an embedded store, and leaves out `pytikv serve`. `features/floors.p
 command also has a process that imports `sqlalchemy.orm`. Of several rounds, the shortest time counts.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -12,8 +12,6 @@ run of *bookings*, all guests want a seat on one flight at once. The exit code i
 traceback is printed. All three also check the stored rows.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

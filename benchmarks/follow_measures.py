@@ -8,8 +8,6 @@ target of the copy are two clusters of one store.
     python benchmarks/follow_measures.py [--binaries DIR] --large-mb N
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -6,8 +6,6 @@ middleware, which is only used if something needs it.
     python benchmarks/run.py --only guards
 """
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Callable

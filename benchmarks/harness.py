@@ -10,8 +10,6 @@ machine costs more than everything else and hides the differences between client
 share a core that never sleeps, and the work itself is measured.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import datetime

@@ -6,8 +6,6 @@ a hundredth of them split or merge.
     python benchmarks/heat_measures.py [--regions 100000] [--samples 1]
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import itertools

@@ -7,8 +7,6 @@ between two runs with different numbers of gets excludes start and end.
     python benchmarks/instructions.py            print the table
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

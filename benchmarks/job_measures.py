@@ -6,8 +6,6 @@ other programs to notice the index.
     python benchmarks/job_measures.py [ROWS [ROUNDS]]
 """
 
-from __future__ import annotations
-
 import dataclasses
 import statistics
 import sys

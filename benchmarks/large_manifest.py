@@ -3,8 +3,6 @@
 The entries are made up, and their parts do not exist. The pages take about 70 MB per terabyte in a temporary folder.
 """
 
-from __future__ import annotations
-
 import itertools
 import resource
 import sys

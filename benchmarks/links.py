@@ -3,8 +3,6 @@
 The proxies run in processes of their own. As threads, they would wait for the client's GIL and count as its CPU time.
 """
 
-from __future__ import annotations
-
 import contextlib
 import statistics
 import time

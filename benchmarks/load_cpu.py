@@ -5,8 +5,6 @@ A row has 400 bytes, an expiry, a unique index and another index.
     python benchmarks/load_cpu.py [ROWS [ROUNDS [SOURCE ...]]]      sources: records, csv, jsonl, parquet
 """
 
-from __future__ import annotations
-
 import contextlib
 import statistics
 import sys

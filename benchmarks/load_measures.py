@@ -4,8 +4,6 @@
 generated. The table of flights has two indexes.
 """
 
-from __future__ import annotations
-
 import datetime
 import importlib.metadata
 import io

@@ -5,8 +5,6 @@ The rows are those of `load_cpu.py`. The workers are one thread, so their time c
     python benchmarks/load_rest.py [ROWS [FORMAT ...]]
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import random

@@ -1,7 +1,5 @@
 """The tables that `load_measures` loads with `pytikv table load`."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 

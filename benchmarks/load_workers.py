@@ -5,8 +5,6 @@ The rows are those of `load_cpu.py`, in a folder of four files. The start of the
     python benchmarks/load_workers.py [ROWS [PROCESSES [FORMAT ...]]]
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import sys
 import time

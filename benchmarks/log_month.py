@@ -10,8 +10,6 @@ a real follower can continue the log. Each command is measured as a whole proces
 WEED is the program of SeaweedFS, whose S3 server is started on 127.0.0.1. conda-forge has it as `seaweedfs`.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import json

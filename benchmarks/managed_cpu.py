@@ -6,8 +6,6 @@ Both tables are in one embedded store, where a call has no network to hide behin
 the figure is the median of the rounds' ratios.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import statistics
 import sys

@@ -1,7 +1,5 @@
 """The measures of raw data. Each function returns lines for the table. Goals were set before the first measurement."""
 
-from __future__ import annotations
-
 import contextlib
 import csv
 import json

@@ -5,8 +5,6 @@
 The migrations add fields, indexes and checks to ten empty tables, widen types and drop indexes.
 """
 
-from __future__ import annotations
-
 import argparse
 import functools
 import logging

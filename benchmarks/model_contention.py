@@ -10,8 +10,6 @@ alternate. The result is the pessimistic throughput divided by the optimistic on
     python benchmarks/model_contention.py --embedded --serve
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

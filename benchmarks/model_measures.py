@@ -4,8 +4,6 @@ Over the network, the neutral server is used, and ratios are taken within one ru
 that are only read have none.
 """
 
-from __future__ import annotations
-
 import contextlib
 
 import harness

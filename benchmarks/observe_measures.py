@@ -7,8 +7,6 @@ prometheus_client's files, which several processes share. It also measures a scr
     python benchmarks/run.py --only metrics
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -7,8 +7,6 @@ each counts, because other programs disturb it least.
     python benchmarks/run.py --only observing
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import time

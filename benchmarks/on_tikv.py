@@ -12,8 +12,6 @@ client-go's raw writes are atomic too. Times are the medians of all calls. A rat
 that follow each other.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import dataclasses

@@ -11,8 +11,6 @@ lasts from the call that adds the entry, before its commit, until a follower has
 PostgreSQL keeps the order as the library `eventsourcing` does: an exclusive lock on the table precedes the insert.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import collections

@@ -9,8 +9,6 @@ Uses the neutral server, with client and server on one core. There are three vie
 * the number of Python functions and built-ins that one get calls.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

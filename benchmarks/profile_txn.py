@@ -4,8 +4,6 @@ Uses the blocking client and the neutral server with ten regions, both on one co
 transaction and of whole ones by kind, and then a profile of each, as in `profile_get.py`.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

@@ -7,8 +7,6 @@ Both versions make the same calls with the same options, in alternating rounds. 
 ratios. For TPC-C it is the ratio of the sums, because only all rounds together have the specified mix.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import statistics

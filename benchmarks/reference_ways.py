@@ -14,8 +14,6 @@ Each writer has a connection of its own, as different programs have. For each wa
     python benchmarks/reference_ways.py                     # starts `pytikv serve`
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -6,8 +6,6 @@ instructions, as in `instructions.py` and `server_instructions.py`.
     python benchmarks/release_instructions.py            print the table
 """
 
-from __future__ import annotations
-
 import functools
 import shutil
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Results of the measurements: a table for people, JSON for programs."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 from collections.abc import Sequence

@@ -6,8 +6,6 @@ stores takes 2 s to answer, for its regions and for the others.
     python benchmarks/run.py --only resilience
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Any, Final

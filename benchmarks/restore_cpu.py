@@ -5,8 +5,6 @@ A row has 400 bytes, a unique index and another index.
     python benchmarks/restore_cpu.py [ROWS [ROUNDS]]
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import random

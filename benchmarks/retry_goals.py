@@ -10,8 +10,6 @@ The exit code is 1 if a workload commits less than 85 % of what the better of th
 `run` fails or waits more than 2 s, or if a writer of another kind commits nothing.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -4,8 +4,6 @@ Prints a table and writes two files to benchmarks/results, named after the date 
 25 minutes, a full run up to an hour. The table names missing tools and clients.
 """
 
-from __future__ import annotations
-
 import argparse
 import dataclasses
 import time

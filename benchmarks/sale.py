@@ -10,8 +10,6 @@ again and again. The ways take turns, and a figure is the median of its rounds. 
 differ from what the buyers were told.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -3,8 +3,6 @@
 python benchmarks/scan_instructions.py       print the table
 """
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 from typing import Final

@@ -13,8 +13,6 @@ keys lie under a new prefix, which is deleted at the end.
 `--memory` gives the peak RSS of a new process for each level, which scans the pairs and writes one. It needs Linux.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -7,8 +7,6 @@ here is therefore less than one percent of the server's CPU time. The old versio
     python benchmarks/server_instructions.py [CASE ...]     print the table
 """
 
-from __future__ import annotations
-
 import functools
 import shutil
 import sys

@@ -7,8 +7,6 @@ Each kind of call has its own client, whose threads pause at random, so that cal
 The first seconds of each phase, in which a client notices the change, are left out.
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import statistics

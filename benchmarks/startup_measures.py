@@ -6,8 +6,6 @@ work was saved, or only moved to `connect`.
     python benchmarks/startup_measures.py [ROUNDS]
 """
 
-from __future__ import annotations
-
 import os
 import resource
 import statistics

@@ -5,8 +5,6 @@ code runs in the simulation. There the real client and server run in virtual tim
 no time, and the figures do not depend on the machine.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

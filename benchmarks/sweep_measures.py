@@ -5,8 +5,6 @@ Each round fills a new store on disk. The rows have a unique index, and the expi
     python benchmarks/sweep_measures.py [EXPIRED_ROWS]
 """
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import statistics

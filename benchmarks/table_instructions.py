@@ -4,8 +4,6 @@ python benchmarks/table_instructions.py           print the table
 python benchmarks/table_instructions.py COMMIT    compare `get`, `put` and `page` on an embedded store with that commit
 """
 
-from __future__ import annotations
-
 import sys
 from typing import Final
 

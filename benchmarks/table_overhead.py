@@ -8,8 +8,6 @@ the least that keeps the same indexes right. Both sides take turns, and the run 
 is the median of the rounds' ratios. Both sides share the request path, so making that cheaper raises the ratios.
 """
 
-from __future__ import annotations
-
 import argparse
 import dataclasses
 import statistics

@@ -3,8 +3,6 @@
 Every step checks its result.
 """
 
-from __future__ import annotations
-
 import csv
 import dataclasses
 import statistics

@@ -14,8 +14,6 @@ in the same seconds shows how fast the machine was then.
 `zones_go` pins a newer client-go than `interop/go`, because v2.0.4 has neither slow scores nor `prefer_leader`.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import statistics

@@ -20,8 +20,6 @@ After each row of the table, the twelve consistency conditions of the specificat
 compared with the acknowledged commits. The exit code is 1 if a check fails.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import importlib.util

@@ -9,8 +9,6 @@ form of that program, which wrote the rows of a Delivery one district at a time.
 rounds, one transaction at a time. Python calls include those of C functions. Requests for timestamps are not counted.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import shutil

@@ -3,8 +3,6 @@
 python benchmarks/txn_instructions.py [COMMIT]            print the table
 """
 
-from __future__ import annotations
-
 import compileall
 import sys
 from pathlib import Path

@@ -4,8 +4,6 @@ A round trip is one wait for answers, however many requests were sent at the sam
 server delays its answers: the duration of a transaction divided by the delay. Requests are counted separately.
 """
 
-from __future__ import annotations
-
 import contextlib
 import statistics
 import time

@@ -11,8 +11,6 @@ The server and the writer (`workers/watch_writer.py`) have processes of their ow
   comparison has the same watch in another process (`workers/watch_reader.py`), so only the client's part remains.
 """
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import itertools

@@ -5,8 +5,6 @@ file. The calls are traced with the SDK and its exporter, as in a normal program
 of the program, and a call that fails. The file must have their names, attributes, parents and times.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket

@@ -4,8 +4,6 @@ It uses the protocol layer of our client (`pytikv.client.txn.backend.interface`)
 remote and embedded stores, but stops at the chosen step. The first key of a transaction is its primary.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

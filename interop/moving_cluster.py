@@ -1,7 +1,5 @@
 """A local cluster whose leaders move and whose regions split while other clients use it."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import threading

@@ -5,8 +5,6 @@ versions and registers kvproto's files in protobuf's default pool, and because `
 3.11 on Linux, which cannot run pytikv. `tikv-python` gets the Python that runs this module.
 """
 
-from __future__ import annotations
-
 import argparse
 import fcntl
 import os

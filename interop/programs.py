@@ -1,7 +1,5 @@
 """The programs that use other clients: how each is built, and in which modes of the store it runs."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import os

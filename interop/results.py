@@ -1,7 +1,5 @@
 """The result of each program and mode, and the table of all results."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Sequence
 

@@ -13,8 +13,6 @@ Peers whose toolchain is missing are named and skipped. The exit code is 1 when 
 peers were skipped (`--require` turns named skips into failures).
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import functools

@@ -1,7 +1,5 @@
 """Splits regions with the store's SplitRegion RPC."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from pytikv.codec import memcomparable

@@ -1,7 +1,5 @@
 """h2spec, a conformance suite for HTTP/2 servers."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

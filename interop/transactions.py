@@ -10,8 +10,6 @@ Both sides leave unfinished transactions in two regions, ours at `PREFIXdead_KIN
 * `held`: like `pessimistic`, but with a long TTL; writers that do not wait are refused.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Sequence
 

@@ -1,7 +1,5 @@
 """Checks for all tests: they leave nothing behind, hide no fault on the wire, and do not depend on the environment."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import gc

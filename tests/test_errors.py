@@ -1,7 +1,5 @@
 """The errors of transactions: their attributes, pickling, and which may be retried."""
 
-from __future__ import annotations
-
 import pickle
 
 import pytest

@@ -1,7 +1,5 @@
 """What depends on the operating system: paths, file locks, pipes, encodings and Ctrl-C. `make windows` runs it too."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

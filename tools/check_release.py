@@ -6,8 +6,6 @@ the README installs first. Then the tutorial's examples must print what it shows
     python tools/check_release.py
 """
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -4,8 +4,6 @@ Each page becomes a module with its examples on their lines, so an error in `how
 `docs/howto/tls.md`. Run it as `python -m tools.extract_guides`.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Generate docs/reference/config.md from the dataclasses of the options, so that it can be read without the site."""
 
-from __future__ import annotations
-
 import dataclasses
 import re
 from collections.abc import Iterable, Iterator

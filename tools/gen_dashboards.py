@@ -6,8 +6,6 @@ It uses Grafana's own library (grafana-foundation-sdk), which only developers ne
     python tools/gen_dashboards.py --check    exit 1 if the committed files are out of date
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import json

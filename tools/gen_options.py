@@ -4,8 +4,6 @@ These are the TypedDicts that show keywords to editors and type checkers, and th
 `with_options`.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 import textwrap
@@ -30,8 +28,6 @@ ACCEPTED = (
 CLIENT_TYPES = '''\
 # `make generate` writes this file from settings/client_config.py:ClientConfig. Do not edit it.
 """The keyword options of clients, for type checkers and editors. `ClientConfig` describes and checks each option."""
-
-from __future__ import annotations
 
 import os
 from collections.abc import Callable, Mapping, Sequence
@@ -64,8 +60,6 @@ TRANSACTION_TYPES = '''\
 
 `TxnOptions` and `ReadOptions` describe and check each option.
 """
-
-from __future__ import annotations
 
 from collections.abc import Callable
 from typing import TypedDict

@@ -3,8 +3,6 @@
 An overload whose first argument is an asyncio class is written by hand. Its blocking twin is generated above it.
 """
 
-from __future__ import annotations
-
 import ast
 import textwrap
 from collections.abc import Iterator

@@ -8,8 +8,6 @@ limits the version of the runtime, and has no wheel for the newest Python.
     python tools/gen_proto.py --check    exit 1 if the committed files are out of date
 """
 
-from __future__ import annotations
-
 import argparse
 import filecmp
 import re

@@ -7,8 +7,6 @@ twin's file stays as it is: private and special methods, and what a comment `# B
 * Above a method, the comment keeps the whole method. The names and defaults of its parameters are checked.
 """
 
-from __future__ import annotations
-
 import ast
 import dataclasses
 import functools

@@ -4,8 +4,6 @@ python tools/generate.py            write the files
 python tools/generate.py --check    exit 1 if a file is out of date
 """
 
-from __future__ import annotations
-
 import argparse
 import subprocess
 import sys

@@ -9,8 +9,6 @@ operator's own rules. If something cannot be installed, the reason is printed, a
     python tools/kube.py
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -12,8 +12,6 @@ that package, or give it lines in `locks/overrides.in`.
     python tools/lock.py --upgrade-package NAME  the same with the newest version of one package
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tempfile

@@ -10,8 +10,6 @@ the simulation of applications looks for them, for so many seconds of CPU each.
 A fault that survives needs a test of behaviour, unless it changes none.
 """
 
-from __future__ import annotations
-
 import argparse
 import collections
 import contextlib

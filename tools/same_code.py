@@ -8,8 +8,6 @@ It prints the files whose code differs, and exits with 1 if there are any. Files
 A docstring is any string that stands alone as a statement, so the descriptions of attributes count too.
 """
 
-from __future__ import annotations
-
 import argparse
 import ast
 import subprocess

@@ -1,7 +1,5 @@
 """Hooks of MkDocs: long calls in tables can wrap, and a private member in the reference fails a strict build."""
 
-from __future__ import annotations
-
 import logging
 import re
 

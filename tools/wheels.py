@@ -4,8 +4,6 @@ The packages are the entries of a `pylock.toml` (PEP 751), which lists the wheel
 runs this program with such a file. The supported versions of Python are the classifiers in `pyproject.toml`.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 import sys

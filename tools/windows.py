@@ -8,8 +8,6 @@ Wine comes from Debian, Python from conda-forge, and the packages are the Window
 Wine is kept in `.cache/windows`. The script itself needs `packaging` and `setuptools`, which `.venv` has.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

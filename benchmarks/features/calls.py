@@ -4,8 +4,6 @@ A case returns the result of a call, or a generator that makes several calls and
 what can be awaited and reads iterators to their end. It sends the finished result back into a generator.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import inspect

@@ -1,7 +1,5 @@
 """The features of the command line. A case returns the words of one command, which runs in a new process."""
 
-from __future__ import annotations
-
 import csv
 import os
 import resource

@@ -3,8 +3,6 @@
 SQLite commits durably. The plain calls use a blocking client and the same kind of store as the case.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sqlite3
 import time

@@ -1,7 +1,5 @@
 """The rows that the features are measured with. The commands import this module for its `tables`."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import random

@@ -1,7 +1,5 @@
 """The data and the clients of one run, and the definition of a case."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Sequence
 from pathlib import Path

@@ -7,8 +7,6 @@ All cases alternate, and the best round of each counts, because other programs d
 call. See docs/decisions/0001.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

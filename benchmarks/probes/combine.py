@@ -5,8 +5,6 @@
 A separate process answers after 0, 0.2 and 2 ms, like a near or distant PD. See docs/decisions/0003.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import subprocess

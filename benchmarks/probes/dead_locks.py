@@ -7,8 +7,6 @@ how many deleted entries the iterator skipped.
     python benchmarks/probes/dead_locks.py
 """
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 import time

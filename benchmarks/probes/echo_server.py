@@ -1,7 +1,5 @@
 """An echo server for the probes, in its own process: `with echo_server() as port`. One thread per connection."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import subprocess

@@ -5,8 +5,6 @@ one key and commits in one phase, a snapshot get, and their ratios. The cases al
 best ones are compared. `--profile` prints where the time of the transaction goes.
 """
 
-from __future__ import annotations
-
 import argparse
 import cProfile
 import pstats

@@ -5,8 +5,6 @@
 See docs/decisions/0004.
 """
 
-from __future__ import annotations
-
 import contextlib
 import resource
 import socket

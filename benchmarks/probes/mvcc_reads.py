@@ -6,8 +6,6 @@ microseconds. The time of a get must not grow with the number of versions, nor t
     python benchmarks/probes/mvcc_reads.py [records]
 """
 
-from __future__ import annotations
-
 import shutil
 import sys
 import tempfile

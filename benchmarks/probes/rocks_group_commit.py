@@ -13,8 +13,6 @@ hold the GIL.
     python benchmarks/probes/rocks_group_commit.py [seconds a cell]
 """
 
-from __future__ import annotations
-
 import shutil
 import sys
 import tempfile

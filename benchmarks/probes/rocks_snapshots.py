@@ -3,8 +3,6 @@
 python benchmarks/probes/rocks_snapshots.py
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

@@ -11,8 +11,6 @@ A get and an unsynced put of a 20-byte key and a 64-byte value on one thread, ov
     python benchmarks/probes/rocks_typed_commands.py [thousands of keys]
 """
 
-from __future__ import annotations
-
 import random
 import shutil
 import sys

@@ -6,8 +6,6 @@ tasks.
 See docs/decisions/0002.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """The input of the five transactions, in the mix of the specification, and the rules that both stores share."""
 
-from __future__ import annotations
-
 import random
 from typing import NamedTuple
 

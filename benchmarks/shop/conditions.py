@@ -1,7 +1,5 @@
 """The twelve consistency conditions of TPC-C (clause 3.3.2), and totals that must match the acknowledged commits."""
 
-from __future__ import annotations
-
 import collections
 import dataclasses
 import operator

@@ -4,8 +4,6 @@ Rows of one table are read or written in one statement, as `get_many` and `put_m
 retried after a random wait that grows.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

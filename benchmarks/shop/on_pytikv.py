@@ -3,8 +3,6 @@
 Rows that will be written are read with `get_for_update`, so the same code is right under each isolation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Workers that run transactions without a pause, and what they count."""
 
-from __future__ import annotations
-
 import dataclasses
 import time
 from collections.abc import Callable

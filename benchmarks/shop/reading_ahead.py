@@ -5,8 +5,6 @@ fetch again what it has read, so the writes cost no round trips before the commi
 is not meant for pessimistic transactions.
 """
 
-from __future__ import annotations
-
 import functools
 
 from pytikv import AsyncTransaction, AsyncTransactionClient

@@ -1,7 +1,5 @@
 """The nine kinds of rows, and the rows with which a shop begins. Money is in cents, and rates are in 1/10,000."""
 
-from __future__ import annotations
-
 import dataclasses
 import random
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Connections to PostgreSQL, in real or virtual time. Each statement is one round trip."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import contextlib
 from collections.abc import AsyncIterator

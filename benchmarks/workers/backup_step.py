@@ -3,8 +3,6 @@
 backup_step.py fill|scan|backup|restore URL FOLDER KIND PAIRS VALUE_BYTES
 """
 
-from __future__ import annotations
-
 import json
 import random
 import resource

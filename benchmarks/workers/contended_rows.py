@@ -5,8 +5,6 @@
 It imports only what pytikv 0.5.0 has too, so that `PYTHONPATH` can choose a release.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools

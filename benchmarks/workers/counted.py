@@ -5,8 +5,6 @@ JSON line, `{"case": ..., "calls": ...}`, with the calls of Python and C functio
 ends, so that `valgrind` prints the instructions up to that point. Garbage collection is off.
 """
 
-from __future__ import annotations
-
 import cProfile
 import gc
 import importlib

@@ -4,8 +4,6 @@ Arguments: a directory and the number of keys. rocksdict runs in raw mode with i
 without a sync, as with `embedded://PATH?sync=off`.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 import sys

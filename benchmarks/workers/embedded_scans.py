@@ -1,7 +1,5 @@
 """Cases for `counted.py`: embedded scans, where a pair is an operation. The argument is "memory" or a folder."""
 
-from __future__ import annotations
-
 import loop
 
 import pytikv

@@ -4,8 +4,6 @@ The argument is a directory. rocksdict runs in raw mode with its defaults, so wr
 with `embedded://PATH?sync=off`.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

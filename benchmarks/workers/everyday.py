@@ -1,7 +1,5 @@
 """The data and the checks that `table_calls.py` and `orm_calls.py` share."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Mapping, Sequence
 

@@ -4,8 +4,6 @@ It opens a BatchCommands stream on an HTTP/2 connection and repeats the same DAT
 takes two system calls, the loopback and the server. No Python client can be faster with one request at a time.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 import sys

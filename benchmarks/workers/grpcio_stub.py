@@ -1,7 +1,5 @@
 """A bare grpcio stub, which sends prepared unary RawGets: the minimum cost of any client on grpcio."""
 
-from __future__ import annotations
-
 import sys
 
 import floor

@@ -7,8 +7,6 @@ or `txn` for a transaction that reads and writes a key. Garbage collection is of
 Puts are not atomic and transactions have snapshot isolation, as in the version that they are compared with.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Callable

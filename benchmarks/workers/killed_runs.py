@@ -3,8 +3,6 @@
 killed_runs.py OPERATION FROM TO JOBS FILE_BYTES [BYTES]      it dies when it has done so many bytes
 """
 
-from __future__ import annotations
-
 import math
 import os
 import signal

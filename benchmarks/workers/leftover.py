@@ -10,8 +10,6 @@ is
 * `resolve`: `resolve_locks` over the keys.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 

@@ -1,7 +1,5 @@
 """Cases that load N rows of 400 bytes, with an expiry and two more indexes. They also run with older versions."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import functools

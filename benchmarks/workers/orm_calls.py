@@ -3,8 +3,6 @@
 Each call has a session of its own from a pool of connections, and returns objects that are usable afterwards.
 """
 
-from __future__ import annotations
-
 import itertools
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Worker for pytikv on asyncio. Arguments: the server's URL, and `uvloop` to use uvloop."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 

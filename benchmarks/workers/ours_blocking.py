@@ -1,7 +1,5 @@
 """Worker for pytikv's blocking client, with one thread and with many. The argument is the server's URL."""
 
-from __future__ import annotations
-
 import sys
 
 import loop

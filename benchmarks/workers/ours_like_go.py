@@ -4,8 +4,6 @@ The arguments are the URL and an optional prefix of all keys. Calls that run one
 clients, and calls in flight use asyncio. All options are those of the URL, except in 2PC.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

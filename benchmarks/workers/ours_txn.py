@@ -6,8 +6,6 @@ twice, so none can answer from its cache.
 Transactions have snapshot isolation, as those of the peer do. `serializable.py` measures what the default level adds.
 """
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

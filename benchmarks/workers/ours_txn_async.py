@@ -1,7 +1,5 @@
 """Worker for pytikv's transactions on asyncio. The argument is the server's URL. `ours_txn.py` has written the keys."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 

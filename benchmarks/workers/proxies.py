@@ -3,8 +3,6 @@
 `cluster [BINARIES]` starts a PD and a store behind proxies. `port PORT` starts a proxy for a server on 127.0.0.1.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from collections.abc import Callable

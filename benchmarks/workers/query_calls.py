@@ -3,8 +3,6 @@
 With 0 tasks, one thread uses a blocking client.
 """
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import functools

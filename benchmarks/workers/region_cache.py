@@ -1,7 +1,5 @@
 """Worker for look-ups in a full region cache. The argument is the number of regions."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import sys

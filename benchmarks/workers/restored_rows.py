@@ -1,7 +1,5 @@
 """A case that restores a backup of N rows into a new keyspace. It also runs with older versions."""
 
-from __future__ import annotations
-
 import sys
 import uuid
 

@@ -6,8 +6,6 @@ its encoded answer, without network and disk. KIND is one of `CASES`. A kind of 
 creates the messages, so that this cost can be subtracted. Garbage collection is off, so that both runs do the same.
 """
 
-from __future__ import annotations
-
 import gc
 import itertools
 import random

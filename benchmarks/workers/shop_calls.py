@@ -4,8 +4,6 @@ Workers with the same seed load the same shop and make the same calls. With a fo
 writes its profile to that file.
 """
 
-from __future__ import annotations
-
 import asyncio
 import collections
 import contextlib

@@ -1,7 +1,5 @@
 """The cases of `txn_instructions.py`: small transactions of the blocking client, as `ours_like_go.py` has them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytikv

@@ -1,7 +1,5 @@
 """Worker for pytikv with the everyday calls of a table. `orm_calls.py` has the same cases for SQLAlchemy."""
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import sys

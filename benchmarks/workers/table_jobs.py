@@ -1,7 +1,5 @@
 """The jobs of a table whose rows have 400 bytes, an expiry time and two indexes. They also run with version 0.3.0."""
 
-from __future__ import annotations
-
 import dataclasses
 import sys
 import uuid

@@ -1,7 +1,5 @@
 """Cases for `counted.py` that read many rows of a table. An operation is a row, or for the pages a page."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable
 from typing import Any

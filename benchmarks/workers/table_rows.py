@@ -1,7 +1,5 @@
 """Cases for `counted.py` that handle N rows of a table with two indexes. They also run with older versions."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import uuid

@@ -1,7 +1,5 @@
 """Worker for tables with typed records, and plain transactions for comparison. The argument is the server's URL."""
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import sys

@@ -3,8 +3,6 @@
 Runs in the peers' environment. The argument is PD's `HOST:PORT`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from typing import Any

@@ -3,8 +3,6 @@
 On Linux, a process inherits its parent's peak memory. This parent is small, unlike a long benchmark run.
 """
 
-from __future__ import annotations
-
 import resource
 import subprocess
 import sys

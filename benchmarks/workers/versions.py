@@ -1,7 +1,5 @@
 """Worker for reads of keys with 1, 10, 100 and 1,000 versions. The argument is a server's URL."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

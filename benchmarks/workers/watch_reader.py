@@ -1,7 +1,5 @@
 """Reads the watch of `watch_measures.py` in another process than the measured client's."""
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import sys

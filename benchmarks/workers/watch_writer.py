@@ -1,7 +1,5 @@
 """Commits the changes that `watch_measures.py` watches. Each case writes `n` changes below the prefix of its name."""
 
-from __future__ import annotations
-
 import itertools
 import struct
 import sys

@@ -4,8 +4,6 @@ Usage: zones.py URL KEY...
 Prints "kind key start seconds ok" for each call, until its standard input ends.
 """
 
-from __future__ import annotations
-
 import random
 import sys
 import threading

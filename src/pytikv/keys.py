@@ -9,8 +9,6 @@ The bytes are those of FoundationDB's tuple layer for the types that both have. 
 keys begin with the table's name. So begin your own keys with a name that no table has, and that has no `~`.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from pytikv.codec.tuples import Desc, decode, encode

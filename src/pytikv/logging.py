@@ -9,8 +9,6 @@
 Alloy that reads them.
 """
 
-from __future__ import annotations
-
 from typing import Literal, TextIO
 
 from pytikv.observe.logs import JsonFormatter, JsonLogging, install

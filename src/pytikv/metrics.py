@@ -7,8 +7,6 @@
 The metrics cover all clients of the process.
 """
 
-from __future__ import annotations
-
 from pytikv.observe.metrics import (
     DEFAULT_BUCKETS,
     Metrics,

@@ -6,8 +6,6 @@
 Each call of a client is a span, and its requests are child spans. All clients of the process are traced.
 """
 
-from __future__ import annotations
-
 from pytikv.observe.tracing import Tracing, disable, enable
 
 __all__ = ["Tracing", "disable", "enable"]

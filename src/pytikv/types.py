@@ -3,10 +3,8 @@
 All are immutable. Ranges are half-open `[start_key, end_key)`; `b""` is unbounded on either side.
 """
 
-from __future__ import annotations
-
 import dataclasses
-import datetime
+import datetime as dt
 import enum
 from typing import Final, NamedTuple
 
@@ -44,10 +42,10 @@ class Timestamp(int):
         return int(self) & ((1 << LOGICAL_BITS) - 1)
 
     @property
-    def datetime(self) -> datetime.datetime:
+    def datetime(self) -> dt.datetime:
         """The time as an aware datetime in UTC."""
         # On Windows, `fromtimestamp` fails for the largest timestamps.
-        return datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC) + datetime.timedelta(milliseconds=self.physical_ms)
+        return dt.datetime(1970, 1, 1, tzinfo=dt.UTC) + dt.timedelta(milliseconds=self.physical_ms)
 
 
 class Keep(enum.Enum):
@@ -69,7 +67,7 @@ class NoExpiry(enum.Enum):
 NO_EXPIRY: Final = NoExpiry.NO_EXPIRY
 """As a `ttl`: the key never expires. A compare-and-swap needs this to remove an expiry; elsewhere None is the same."""
 
-TimeToLive = int | datetime.timedelta | NoExpiry | None
+TimeToLive = int | dt.timedelta | NoExpiry | None
 """The argument `ttl` of a raw write: at least 1 second, a positive timedelta, or no expiry.
 
 A timedelta is rounded up to whole seconds.

@@ -1,7 +1,5 @@
 """The application of one seed, wherever it runs: its first rows, its clients, and the verdict."""
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import dataclasses

@@ -1,7 +1,5 @@
 """One client of an application. A new way to run calls is a method with a weight in `Client.work`."""
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import contextvars

@@ -3,8 +3,6 @@
 It never reads the stored schema. What a store must enforce follows from the releases and the commands that have ended.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import itertools

@@ -3,8 +3,6 @@
 Clients take it for a cluster: it has regions, each request takes some time, and each connection has its own leases.
 """
 
-from __future__ import annotations
-
 import bisect
 import contextlib
 import itertools

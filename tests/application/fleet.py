@@ -1,7 +1,5 @@
 """The running programs of an application with releases, and the processes that run its commands."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools

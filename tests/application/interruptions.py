@@ -1,7 +1,5 @@
 """Interrupts jobs and commands as `workload.jobs.draw_stop` has drawn, and continues them."""
 
-from __future__ import annotations
-
 import contextlib
 import contextvars
 import functools

@@ -5,8 +5,6 @@ A limit is a plain constant. It is listed under a package or module, and stands 
 `test_limits.py` fails if a number in `PACKAGES` is in neither `TINY` nor `FIXED`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import importlib

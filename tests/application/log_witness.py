@@ -3,8 +3,6 @@
 Each append also writes a *receipt*, a plain key, so that the final keys show which entries were committed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import contextvars
 import itertools

@@ -1,7 +1,5 @@
 """Protobuf classes, of which the truth knows nothing. Its rows have None where a field of a message is not set."""
 
-from __future__ import annotations
-
 import datetime
 import re
 from collections.abc import Mapping, MutableSequence

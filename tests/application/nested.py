@@ -4,8 +4,6 @@ Some classes have a record in place of the dict in the field `meta`. Some releas
 `detail`, which are fields like `detail.x1` to the truth.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import re
 from collections.abc import Callable

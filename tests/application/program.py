@@ -1,7 +1,5 @@
 """The names that drawn source can use: the record classes, the tables, and a few functions."""
 
-from __future__ import annotations
-
 import contextvars
 import dataclasses
 import datetime
@@ -207,8 +205,7 @@ class Program:
         self.names["message"] = message
         self._has_messages = "Row = message(" in declarations
         self._is_nested = "make_meta" in declarations or any(f"Row = {name}" in declarations for name in NESTED_CLASSES)
-        # Without the future import of this module, the hints of a declared class are evaluated here.
-        exec(compile(self._own(declarations), "<string>", "exec", dont_inherit=True), self.names)
+        exec(self._own(declarations), self.names)
 
     async def run(self, source: str, txn: Any) -> Any:
         """Await an expression, and return its result in the terms of the truth."""

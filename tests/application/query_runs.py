@@ -3,8 +3,6 @@
 It has no network and no faults. Time is virtual, so rows expire and indexes are built without a wait.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import json

@@ -1,7 +1,5 @@
 """One client that compares each answer with the truth at once. New work is a method with a weight in `work`."""
 
-from __future__ import annotations
-
 import collections
 import contextlib
 from collections.abc import AsyncIterator, Iterator

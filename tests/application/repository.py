@@ -1,7 +1,5 @@
 """The code of each release: its programs, and its folder of migrations, which `Migrations.make` writes."""
 
-from __future__ import annotations
-
 import inspect
 import re
 import shutil

@@ -3,8 +3,6 @@
 Backups use threads and files, so this runs in real time on an embedded store, one piece of work after another.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """Runs the application of a seed: in virtual time with the faults of the other simulations, or against a URL."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

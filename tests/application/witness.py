@@ -4,8 +4,6 @@ A job, or a call that is given the client, does not show its transactions. So th
 made, with the `Activity` in whose context that happens.
 """
 
-from __future__ import annotations
-
 import contextlib
 import contextvars
 import dataclasses

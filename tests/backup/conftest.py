@@ -1,7 +1,5 @@
 """Stores with data, and small parts, so that a few pairs make many files."""
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import math

@@ -1,7 +1,5 @@
 """Scenarios with an S3 server that fails on request. Both run in another process, because s3fs keeps a thread."""
 
-from __future__ import annotations
-
 import functools
 import logging
 import os

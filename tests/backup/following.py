@@ -1,7 +1,5 @@
 """Runs followers with short waits, in threads and as processes."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import contextlib
 import signal

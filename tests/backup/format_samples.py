@@ -1,7 +1,5 @@
 """Small values of the types that a backup stores."""
 
-from __future__ import annotations
-
 from pytikv.backup.format.manifests import BackupPlan, Origin
 from pytikv.backup.format.parts import BackupPart
 from pytikv.backup.spans import Span

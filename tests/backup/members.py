@@ -1,7 +1,5 @@
 """A table of members in several shapes, and a check that a restore has brought all of it back."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 

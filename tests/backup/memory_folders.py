@@ -1,7 +1,5 @@
 """Backup folders in memory, and a function that makes their requests fail."""
 
-from __future__ import annotations
-
 import itertools
 import uuid
 

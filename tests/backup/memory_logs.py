@@ -1,7 +1,5 @@
 """Writes and reads a log of changes without a store."""
 
-from __future__ import annotations
-
 from pytikv.backup.folder.log_reader import Log
 from pytikv.backup.follow.log_writer import LogWriter
 from pytikv.backup.follow.steps import FollowStep

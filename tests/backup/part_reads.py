@@ -1,7 +1,5 @@
 """Shows which parts of a backup a continued run reads again."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

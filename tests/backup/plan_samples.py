@@ -1,7 +1,5 @@
 """The manifest, the log and the marker of one backup, for tests of the decisions about it."""
 
-from __future__ import annotations
-
 from pytikv import Timestamp
 from pytikv.backup import Unfinished
 from pytikv.backup.format.manifests import BackupPlan, Manifest, Origin

@@ -1,7 +1,5 @@
 """Runs commands, interrupts backups and collects garbage, as an operator would."""
 
-from __future__ import annotations
-
 import shlex
 
 import pytest

@@ -1,7 +1,5 @@
 """An SFTP server on loopback that serves one folder, and can drop or stall its connections."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

@@ -1,7 +1,5 @@
 """The commands of the guide to restores, on servers."""
 
-from __future__ import annotations
-
 import re
 import shlex
 

@@ -3,8 +3,6 @@
 Both commands write through the same code, so each meets one of the versions, and they take turns.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

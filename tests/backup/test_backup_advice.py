@@ -1,7 +1,5 @@
 """What `backup`, `verify` and their guide tell the operator to do works, with API v1 and v2."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import re

@@ -1,7 +1,5 @@
 """Nothing breaks a log or a copy in silence: not the source, not the target, and no other command."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """A continued run does only the rest of the work, and still notices what has happened to the earlier work."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

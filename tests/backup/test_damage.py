@@ -1,7 +1,5 @@
 """Damage costs only what is damaged, and a restore says what it cannot know."""
 
-from __future__ import annotations
-
 import errno
 import json
 import random

@@ -1,7 +1,5 @@
 """Damage to a bundle costs only the segments that it touches."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

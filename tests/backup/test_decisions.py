@@ -1,7 +1,5 @@
 """The borders of single decisions: moments, ages, retention, regions, and what may be continued."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 

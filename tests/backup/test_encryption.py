@@ -1,7 +1,5 @@
 """Encrypted backups: written without a secret, checked without one, and read only with one."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

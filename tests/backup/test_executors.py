@@ -1,7 +1,5 @@
 """Backups, restores and copies end with the same data on any executor, however they are interrupted."""
 
-from __future__ import annotations
-
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 

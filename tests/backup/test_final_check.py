@@ -1,7 +1,5 @@
 """A copy finishes only if it equals its source, and reads all pairs for that only if a watch cannot tell."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 

@@ -1,7 +1,5 @@
 """A backup goes where its author meant it to go, or nowhere."""
 
-from __future__ import annotations
-
 import os
 import stat
 import traceback

@@ -1,7 +1,5 @@
 """Single files and listings of a folder, and the errors of its file system."""
 
-from __future__ import annotations
-
 import datetime
 import errno
 import os

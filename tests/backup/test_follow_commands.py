@@ -1,7 +1,5 @@
 """The commands with `--follow` as processes: signals, output, metrics, and what the guides tell an operator to do."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

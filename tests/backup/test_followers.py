@@ -1,7 +1,5 @@
 """`copy --follow`, and the rules that both followers share: they pass on everything, or stop and say why."""
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import re

@@ -3,8 +3,6 @@
 The servers are processes: pytikv's own in `make test-long`, and real PD and TiKV in `make test-tikv`.
 """
 
-from __future__ import annotations
-
 import concurrent.futures
 import contextlib
 import random

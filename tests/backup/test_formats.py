@@ -1,7 +1,5 @@
 """The files of a backup are what `docs/reference/backup-format.md` says, and readers refuse anything else."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 

@@ -1,7 +1,5 @@
 """The commands of all guides about backups work side by side in one bucket, for five weeks."""
 
-from __future__ import annotations
-
 import contextlib
 import datetime
 import os

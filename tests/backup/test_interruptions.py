@@ -1,7 +1,5 @@
 """Interrupted runs continue, garbage collection waits, and half-done work never passes for whole."""
 
-from __future__ import annotations
-
 import dataclasses
 import errno
 import os

@@ -1,7 +1,5 @@
 """The threads, the rate and the reports that all four operations share."""
 
-from __future__ import annotations
-
 import dataclasses
 import math
 import threading

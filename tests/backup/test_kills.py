@@ -1,7 +1,5 @@
 """After kills of a worker and of the caller, amid splits and writes, each run ends with the data of a plain run."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import signal

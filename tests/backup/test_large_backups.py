@@ -1,7 +1,5 @@
 """Backups with volumes, a manifest in pages and tasks in waves. Tiny limits make a few pairs a large backup."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections import Counter

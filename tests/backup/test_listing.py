@@ -1,7 +1,5 @@
 """`pytikv backups`: what it lists, when it raises the alarm, and what it deletes."""
 
-from __future__ import annotations
-
 import datetime
 import json
 import os

@@ -1,7 +1,5 @@
 """What a follower's steps leave in a log, and what a reader makes of its files. No store is followed."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

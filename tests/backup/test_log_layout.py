@@ -1,7 +1,5 @@
 """Which files make up a log, and which are merged. Segment `n` reaches the timestamp `10 * (n + 1)`."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv.backup.format.logs import Extent, Head

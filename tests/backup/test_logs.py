@@ -1,7 +1,5 @@
 """`backup --follow` and `restore --to`: every moment of the log is the source's snapshot."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import datetime

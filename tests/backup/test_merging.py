@@ -1,7 +1,5 @@
 """Merging keeps a log small, and loses nothing whenever it is killed, read or overtaken. No store is followed."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import shutil

@@ -1,7 +1,5 @@
 """Backups, restores and copies keep a `Log` whole."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 

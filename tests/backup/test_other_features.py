@@ -1,7 +1,5 @@
 """Watches and leases stay right after a restore or a copy."""
 
-from __future__ import annotations
-
 import itertools
 
 import msgspec

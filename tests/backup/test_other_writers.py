@@ -1,7 +1,5 @@
 """A restore or a copy never mixes with other data, and never overwrites it."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import json
 import math

@@ -1,7 +1,5 @@
 """A folder that lists its files and cannot read them is out of reach, not damaged."""
 
-from __future__ import annotations
-
 import errno
 
 import pytest

@@ -1,7 +1,5 @@
 """A backup that reports success can be restored, whatever else happens to its folder."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import itertools

@@ -1,7 +1,5 @@
 """`backup(at=...)` saves transactional data as it was."""
 
-from __future__ import annotations
-
 import datetime
 
 import pytest

@@ -1,7 +1,5 @@
 """The decisions of a restore, for every combination of its flags and many states of backup and target."""
 
-from __future__ import annotations
-
 import ast
 import dataclasses
 import datetime

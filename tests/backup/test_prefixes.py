@@ -1,7 +1,5 @@
 """One store with a prefix for each firm. A backup or restore of one firm leaves the others unchanged."""
 
-from __future__ import annotations
-
 import dataclasses
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Damaged or forged backups, wrong folders and wrong targets get a clear error."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import shutil

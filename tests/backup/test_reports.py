@@ -1,7 +1,5 @@
 """What the reports, listings and errors of small backups say."""
 
-from __future__ import annotations
-
 import pyrage
 import pytest
 from msgspec.structs import replace

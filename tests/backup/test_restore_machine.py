@@ -1,7 +1,5 @@
 """Restores and copies are started, suspended, killed and continued in any order, beside a program that writes."""
 
-from __future__ import annotations
-
 import threading
 import uuid
 

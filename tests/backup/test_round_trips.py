@@ -1,7 +1,5 @@
 """What goes into a backup or a copy comes out again, between all kinds of stores."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import shutil

@@ -1,7 +1,5 @@
 """The commands against an S3 server on loopback. They run in other processes, because s3fs keeps a thread for ever."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

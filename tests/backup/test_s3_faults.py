@@ -1,7 +1,5 @@
 """What a folder on S3 concludes from the errors of its server."""
 
-from __future__ import annotations
-
 import multiprocessing
 from concurrent.futures import ProcessPoolExecutor
 

@@ -1,7 +1,5 @@
 """Without any option, a restore, a backup and `connect` never take a part of the data for all of it."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import pickle

@@ -1,7 +1,5 @@
 """Backups that earlier versions wrote still open. `format-1-table` is from commit 0f4b2f3a."""
 
-from __future__ import annotations
-
 import dataclasses
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A file system with one connection is used from one thread, opened again after an error, and closed at the end."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import threading

@@ -1,7 +1,5 @@
 """Ways in which a run could succeed although data is missing or changed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A log reaches as far as its files show, whatever its head says. No later file is left out in silence."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A copy that follows for good: what its readers see, and what protects it after a failover."""
 
-from __future__ import annotations
-
 import pytest
 
 import pytikv

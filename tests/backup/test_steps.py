@@ -1,7 +1,5 @@
 """How a follower cuts the batches of its watch into steps. The batches are given, so that no timing matters."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv import Change

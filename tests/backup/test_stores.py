@@ -1,7 +1,5 @@
 """How backups read, mark and check a store: retries, clocks, blocks, expiry times and markers."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

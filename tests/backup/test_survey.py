@@ -1,7 +1,5 @@
 """The survey for `doctor` and `maintain` agrees with the full listing, and does not look at every part."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Tables and their sequences are found from keys alone, also where a part of the keys is damaged."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import pytest

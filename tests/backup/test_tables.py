@@ -1,7 +1,5 @@
 """One table comes back whole, under its own name or another, and the rest of the store stays as it is."""
 
-from __future__ import annotations
-
 import base64
 import dataclasses
 import json

@@ -1,7 +1,5 @@
 """Backups and restores with real processes: a cluster that fails, and commands that are killed."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import dataclasses
 import os

@@ -1,7 +1,5 @@
 """A real backup whose log is written step by step, without a follower's thread."""
 
-from __future__ import annotations
-
 import pyrage
 import pytest
 

@@ -1,7 +1,5 @@
 """Contexts of calls: which values they accept, how they nest and are encoded, and that tokens stay secret."""
 
-from __future__ import annotations
-
 import contextvars
 import copy
 import dataclasses

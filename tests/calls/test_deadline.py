@@ -1,7 +1,5 @@
 """Ambient deadlines."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars

@@ -1,7 +1,5 @@
 """What a forked child keeps of the blocks around the fork."""
 
-from __future__ import annotations
-
 import multiprocessing
 
 import pytest

@@ -1,7 +1,5 @@
 """Reading inbound headers. Nothing in them raises."""
 
-from __future__ import annotations
-
 import contextvars
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Context and deadline of a call as the servers receive them, in virtual time."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

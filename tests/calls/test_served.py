@@ -1,7 +1,5 @@
 """Contexts on real sockets with both runtimes: metadata, tokens, deadlines, cancellation, other event loops."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import threading

@@ -1,7 +1,5 @@
 """Service classes: the defaults, the forms of the option, and the effect on embedded clients."""
 
-from __future__ import annotations
-
 import contextvars
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """When a client calls its token provider, and which streams carry the token. In virtual time."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from typing import Any

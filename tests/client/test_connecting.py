@@ -1,7 +1,5 @@
 """What an asyncio client's `connect` returns can be awaited, entered, or made a task."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

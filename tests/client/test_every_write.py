@@ -11,8 +11,6 @@ Every public method and function must be listed here: in `WRITES` or `BLOCKING_W
 `WRITES_NOTHING`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import datetime

@@ -1,7 +1,5 @@
 """The public names of the clients exist, and imports stay light."""
 
-from __future__ import annotations
-
 import pytest
 
 import pytikv

@@ -1,7 +1,5 @@
 """While a test freezes the time, waits and deadlines keep real time, and an embedded store follows the date."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

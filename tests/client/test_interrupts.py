@@ -1,7 +1,5 @@
 """The exception of a signal handler reaches a blocking caller wherever it arrives, and harms no later call."""
 
-from __future__ import annotations
-
 import ast
 import contextlib
 import contextvars

@@ -1,7 +1,5 @@
 """Iterables that go into calls, and the iterators that scans return."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect

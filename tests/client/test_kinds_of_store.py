@@ -4,8 +4,6 @@ The embedded store is compared with `serve`, and in `make test-tikv` with real T
 the table in docs/reference/cluster.md has it. A failure prints the calls so far as Python.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

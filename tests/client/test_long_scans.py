@@ -1,7 +1,5 @@
 """Long scans of both APIs and both twins, with a server on real sockets and embedded."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import threading

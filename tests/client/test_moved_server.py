@@ -5,8 +5,6 @@ and started with the same data at other ports, both store and PD. Every call mus
 right. `python -m tests.client.test_moved_server 10` does it ten times and prints the figures.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

@@ -1,7 +1,5 @@
 """No call leaves a reference cycle: its pages and values are freed at once, whatever the collector's settings are."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

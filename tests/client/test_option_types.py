@@ -1,7 +1,5 @@
 """What `with_options` may change, and how clients behave as Python objects."""
 
-from __future__ import annotations
-
 import dataclasses
 import inspect
 import pickle

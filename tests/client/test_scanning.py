@@ -1,7 +1,5 @@
 """Long scans in virtual time: how pages grow, and that reading ahead saves time and changes no result."""
 
-from __future__ import annotations
-
 import pytest
 
 import pytikv

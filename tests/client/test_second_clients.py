@@ -1,7 +1,5 @@
 """What tools need to work on a whole store: a second client, its identity, its regions, and TTLs in bulk."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A scan that small pages complete also completes with pages that grow, and reports no error if it succeeds."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

@@ -1,7 +1,5 @@
 """How long `connect` may take: the `timeout` of the client."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

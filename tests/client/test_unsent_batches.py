@@ -1,7 +1,5 @@
 """Closing a client reports the batch writers outside a `with` block that were not flushed."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

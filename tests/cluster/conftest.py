@@ -1,7 +1,5 @@
 """Lets these tests use their own directory for clusters, and programs that replace the real servers."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

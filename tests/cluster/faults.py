@@ -1,7 +1,5 @@
 """Causes faults in a local cluster while a workload runs."""
 
-from __future__ import annotations
-
 import random
 
 import pytikv

@@ -5,8 +5,6 @@ Run as `python stand_in.py pd-server ...`. It accepts only flags and configurati
 Of several PDs, the last is pytikv's PD, and the others forward their connections to that PD.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -1,7 +1,5 @@
 """The pytest fixture runs a cluster of pytikv's own servers, which can simulate faults."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

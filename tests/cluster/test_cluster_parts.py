@@ -1,7 +1,5 @@
 """The parts of a local cluster: commands and ports of the servers, when they are ready, and stored descriptions."""
 
-from __future__ import annotations
-
 import dataclasses
 import errno
 import json

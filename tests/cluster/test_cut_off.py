@@ -1,7 +1,5 @@
 """Faults that only the clients of a local cluster see."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

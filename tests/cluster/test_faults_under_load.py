@@ -1,7 +1,5 @@
 """Real processes fail while clients write. Nothing that was acknowledged is lost, and transactions stay whole."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import random

@@ -4,8 +4,6 @@ The workload and the judges are those of the simulations. Here the servers are p
 `make test-long`, and real PD and TiKV in `make test-tikv`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter, defaultdict

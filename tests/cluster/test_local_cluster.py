@@ -1,7 +1,5 @@
 """A local cluster in real use: servers are killed and restarted, and all data is kept."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

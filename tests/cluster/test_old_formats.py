@@ -9,8 +9,6 @@ Raft log of the others.
 Never write a sample again: add a new sample for each new format.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import tarfile

@@ -1,7 +1,5 @@
 """The pytest plugin's option for real servers, in a separate project. Without real ones, stand-ins take their place."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Raw writes on real TiKV, while PD merges regions and moves leaders, and while a leader freezes."""
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import http.client

@@ -4,8 +4,6 @@ The workload and the replay are those of the simulation `serial`. The servers ar
 `make test-long`, and real PD and TiKV in `make test-tikv`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

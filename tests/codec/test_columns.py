@@ -1,7 +1,5 @@
 """Columns give the same pairs as protobuf's own classes, or leave the response to them."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st

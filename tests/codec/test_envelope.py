@@ -1,7 +1,5 @@
 """The hand-written encoder and decoder of BatchCommands, compared with protobuf, and with malformed input."""
 
-from __future__ import annotations
-
 import contextlib
 import tracemalloc
 from collections.abc import Callable

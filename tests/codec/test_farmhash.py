@@ -3,8 +3,6 @@
 Up to 64 bytes, Hash64 is the same function.
 """
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Encoded tuples sort like their values and can be decoded exactly."""
 
-from __future__ import annotations
-
 import contextlib
 import datetime
 import decimal

@@ -1,7 +1,5 @@
 """The clusters that run the scenarios: in this process, and over the network."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

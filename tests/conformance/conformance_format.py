@@ -1,7 +1,5 @@
 """The notation of the scenarios: converts text to messages and back, and compares responses."""
 
-from __future__ import annotations
-
 import fnmatch
 import re
 from typing import Any

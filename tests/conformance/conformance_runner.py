@@ -1,7 +1,5 @@
 """Runs scenarios on a cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import pytest
 
 # These requests violate snapshot isolation, in TiKV too. The consistency check must find the damage.

@@ -1,7 +1,5 @@
 """Every scenario: in this process with both engines, by unary calls and BatchCommands, and on a store with Raft."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The scenarios on real PD and TiKV, in `make test-tikv`. This shows that the recordings hold for that version."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

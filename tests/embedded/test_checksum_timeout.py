@@ -1,7 +1,5 @@
 """The checksum of an embedded store respects the timeout, and is the same with and without fastcrc."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import sys

@@ -1,7 +1,5 @@
 """Ctrl-C at any point of a commit: all writes are visible or none, and the store keeps working in all threads."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Large transactions in an embedded store are committed directly, or with a few large prewrites."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The embedded store through the public raw clients: sharing by path, threads, forks and limits."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -1,7 +1,5 @@
 """Transactions in the embedded store through the public clients: sharing, waits, durability, closing."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import subprocess

@@ -1,7 +1,5 @@
 """Calls that meet the latches of a long commit end at their own deadlines."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor

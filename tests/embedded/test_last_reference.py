@@ -1,7 +1,5 @@
 """A client that is kept in no variable stays open while something that it made is in use."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A program that ends while other threads use a client exits quietly with 0 and keeps acknowledged writes."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

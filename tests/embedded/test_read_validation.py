@@ -1,7 +1,5 @@
 """A direct commit validates the reads of a serializable transaction, and leaves every conflict to the protocol."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Busy tasks leave the event loop to others, however many they are."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """CSV as spreadsheets, databases and people write it: separators, headers, padding, quotes."""
 
-from __future__ import annotations
-
 import csv
 import gzip
 import io

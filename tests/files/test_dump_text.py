@@ -1,7 +1,5 @@
 """Text dumps of databases are read with their escapes, and other files are left alone."""
 
-from __future__ import annotations
-
 import contextlib
 import csv
 import io

@@ -1,7 +1,5 @@
 """Output files are complete or do not exist; and progress files."""
 
-from __future__ import annotations
-
 import gzip
 import os
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Escaped text is readable, can be typed, and is exact."""
 
-from __future__ import annotations
-
 import string
 
 import pytest

@@ -1,7 +1,5 @@
 """JSON files: lines, arrays, objects over several lines, and damaged objects."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

@@ -1,7 +1,5 @@
 """Limits apply before the input is read, and large cells below them are read."""
 
-from __future__ import annotations
-
 import contextlib
 import csv
 import io

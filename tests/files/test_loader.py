@@ -1,7 +1,5 @@
 """The loader's report: what was written, what was acknowledged, and where to resume."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import os
 import signal

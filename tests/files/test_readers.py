@@ -1,7 +1,5 @@
 """Reads rows from files, and reports bad rows with their line."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import json

@@ -1,7 +1,5 @@
 """Field specs: columns, templates and whole rows."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -4,8 +4,6 @@
 `make interop` runs all clients, including those in other languages.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The thresholds of the garbage collector are raised for a block and then restored."""
 
-from __future__ import annotations
-
 import gc
 
 import pytest

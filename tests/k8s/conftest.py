@@ -1,7 +1,5 @@
 """One API server for the session; a namespace, a kubeconfig and clients for each test."""
 
-from __future__ import annotations
-
 import json
 import time
 import uuid

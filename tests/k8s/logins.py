@@ -1,7 +1,5 @@
 """A login program for a kubeconfig, and a request that shows who is logged in."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """How clients reach the API server (logins, certificates, a proxy, a service account), and what the server refuses."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -1,7 +1,5 @@
 """The checks before sending refuse the same objects as TiDB Operator, whose own rules are run for comparison."""
 
-from __future__ import annotations
-
 import json
 import random
 import subprocess

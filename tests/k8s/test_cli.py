@@ -1,7 +1,5 @@
 """`pytikv k8s` against a real API server."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

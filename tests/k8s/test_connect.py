@@ -1,7 +1,5 @@
 """`k8s://` URLs, from the operator's objects to the data. `pytikv serve` replaces the pods, the tests replace DNS."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

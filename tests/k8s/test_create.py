@@ -1,7 +1,5 @@
 """A cluster is created whole and fit for use, or not at all."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Deleting a cluster keeps its data unless the user asks to delete the data, and the output says what happens."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

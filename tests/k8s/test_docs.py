@@ -1,7 +1,5 @@
 """The examples of the documentation page on Kubernetes work with a real API server; a test simulates the operator."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

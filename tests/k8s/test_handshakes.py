@@ -1,7 +1,5 @@
 """A cancelled handshake with the Kubernetes API closes its socket, and a failed one raises ConnectionFailed."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import socket

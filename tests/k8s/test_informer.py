@@ -1,7 +1,5 @@
 """Informers stay up to date, also after expired versions and restarts."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import queue

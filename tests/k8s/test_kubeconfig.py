@@ -1,7 +1,5 @@
 """Address of the API and credentials, read from files."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Each form of a kubeconfig logs in as the same user with pytikv and with the real kubectl."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """Clusters from creation to deletion, with both versions of the operator, which a test simulates."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Connections to pods through the API server, which forwards them to a kubelet."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Objects of the API are written, read, watched and refused by a real API server."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """States are true when pods are down, groups lag behind, or the API server fails for a moment."""
 
-from __future__ import annotations
-
 import queue
 import re
 from pathlib import Path

@@ -3,8 +3,6 @@
 Every server listens on 127.0.0.1. The pods' own URL reaches the cluster through the option `addresses`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gzip
 import json

@@ -1,7 +1,5 @@
 """The clients of the Kubernetes API while it closes connections, refuses or is silent. A small server replaces it."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

@@ -1,7 +1,5 @@
 """The informers have the same methods. They are not generated, because the blocking informer owns a thread."""
 
-from __future__ import annotations
-
 import inspect
 
 from pytikv.k8s import AsyncInformer, Informer

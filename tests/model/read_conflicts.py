@@ -1,7 +1,5 @@
 """Finds out whether the reads of a serializable transaction are still valid."""
 
-from __future__ import annotations
-
 import itertools
 
 from pytikv import ReadConflict

@@ -1,7 +1,5 @@
 """Invalid records, keys, declarations and stored bytes. The errors name table, field and value."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import datetime

@@ -1,7 +1,5 @@
 """The queue of docs/howto/job-queue.md does not age, and takes late jobs in time. The tests run the page's own code."""
 
-from __future__ import annotations
-
 import contextvars
 import datetime
 import itertools

@@ -1,7 +1,5 @@
 """In a serializable transaction, a table's read conflicts with every change of its result, and with none behind it."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import itertools

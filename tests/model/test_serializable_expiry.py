@@ -1,7 +1,5 @@
 """A row that a serializable transaction has found by its key, or extends, must still be live at the commit."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv import ReadConflict

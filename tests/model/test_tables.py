@@ -1,7 +1,5 @@
 """Cases that `test_against_twin` does not cover: kinds of transactions, several tables, converted values."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import datetime

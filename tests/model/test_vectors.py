@@ -23,8 +23,6 @@ The table with a key of two parts has only the index `email`, and the table with
 * `catalog`: the key of one table's catalog row.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import decimal

@@ -1,7 +1,5 @@
 """Fixtures that collect the metrics and the spans of a test."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -4,8 +4,6 @@ The interpreter implements the stages json, timestamp, labels and structured_met
 expressions that are plain names. Any other stage or expression is an error.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import re

@@ -1,7 +1,5 @@
 """Dividing the time among calls and steps: the parts follow the rule and add up."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Metrics, traces and profiles show the check of a serializable commit, and its conflicts."""
 
-from __future__ import annotations
-
 import pickle
 
 import pytikv

@@ -1,7 +1,5 @@
 """JSON log lines: always valid, limited in length, and without secrets."""
 
-from __future__ import annotations
-
 import io
 import json
 import logging

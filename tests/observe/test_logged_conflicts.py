@@ -1,7 +1,5 @@
 """A conflict is a warning only if it ends the transaction, in every way to run one."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import io

@@ -1,7 +1,5 @@
 """Each error of a table's operation is logged once, whether the table or one of its calls has raised it."""
 
-from __future__ import annotations
-
 import dataclasses
 import io
 import json

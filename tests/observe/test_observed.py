@@ -1,7 +1,5 @@
 """All kinds of clients report calls while a sink is installed, and are unchanged without a sink."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -1,7 +1,5 @@
 """`pytikv.profile`: which calls belong to a block, and its report."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import html.parser

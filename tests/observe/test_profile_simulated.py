@@ -3,8 +3,6 @@
 Time is virtual, so durations are exact: a request takes one round trip, and one store is a second slower.
 """
 
-from __future__ import annotations
-
 import io
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """No value reaches a log, a span or a metric, and the texts of errors appear there without keys."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import errno

@@ -1,7 +1,5 @@
 """Facts from the bytes of requests and responses, also from malformed messages."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

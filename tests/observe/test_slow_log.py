@@ -1,7 +1,5 @@
 """The slow-call log: which calls it contains, the text of a line, and the limit on the rate."""
 
-from __future__ import annotations
-
 import io
 import json
 import logging

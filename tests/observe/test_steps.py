@@ -1,7 +1,5 @@
 """The steps in the records of calls: with a server, in transactions, and in a simulated cluster with faults."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Iterator

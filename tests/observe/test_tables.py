@@ -1,7 +1,5 @@
 """Metrics, spans and log lines of table operations."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import inspect

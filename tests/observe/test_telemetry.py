@@ -1,7 +1,5 @@
 """Records and sinks without clients: steps, parents, background work, installing and removing sinks."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import itertools

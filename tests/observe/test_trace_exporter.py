@@ -1,7 +1,5 @@
 """An exporter without a collector."""
 
-from __future__ import annotations
-
 import logging
 import threading
 

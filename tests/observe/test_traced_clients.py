@@ -1,7 +1,5 @@
 """Tracing of real clients: the option, concurrent tasks, ids in requests."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Spans, created with OpenTelemetry's SDK and an exporter in memory."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import itertools

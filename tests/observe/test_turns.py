@@ -1,7 +1,5 @@
 """Metrics, traces, profiles and the slow log show the waits for turns, and name where they were."""
 
-from __future__ import annotations
-
 import dataclasses
 import io
 import json

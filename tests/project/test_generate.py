@@ -1,7 +1,5 @@
 """`tools/generate.py` carries changes of a class over to its twin, and keeps what is written by hand."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Programs start quickly: heavy modules stay unimported until they are used."""
 
-from __future__ import annotations
-
 import ast
 import graphlib
 import importlib

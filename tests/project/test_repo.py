@@ -1,7 +1,5 @@
 """Rules for the source tree: imports, sizes of modules, paths, and the contents of the package."""
 
-from __future__ import annotations
-
 import ast
 import importlib
 import inspect

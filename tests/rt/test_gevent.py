@@ -1,7 +1,5 @@
 """Blocking clients with gevent's monkey patching, as in gunicorn and celery workers."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """The pollers behave alike. The one for Windows runs on every system, with lower limits."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import threading

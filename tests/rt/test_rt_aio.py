@@ -1,7 +1,5 @@
 """The runtime on asyncio: cases that only this loop has."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

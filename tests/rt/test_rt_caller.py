@@ -1,7 +1,5 @@
 """The blocking runtime: calls, leases, the housekeeper, many threads, fork."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

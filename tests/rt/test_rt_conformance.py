@@ -1,7 +1,5 @@
 """The common behaviour of all runtimes: asyncio, uvloop, the blocking runtime and the simulation."""
 
-from __future__ import annotations
-
 import contextvars
 import gc
 import logging

@@ -1,7 +1,5 @@
 """Ctrl-C at various points of a blocking call: resources are released, and the runtime stays usable."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import signal

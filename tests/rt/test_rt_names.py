@@ -1,7 +1,5 @@
 """Names are resolved within the deadline of a call, and without name servers if the addresses are known."""
 
-from __future__ import annotations
-
 import socket
 import threading
 import time

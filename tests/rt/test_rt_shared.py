@@ -1,7 +1,5 @@
 """`SharedFuture`, `SingleFlight` and `Combiner` with threads, asyncio and the simulation, also if the leader stops."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

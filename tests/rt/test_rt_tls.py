@@ -1,7 +1,5 @@
 """TLS from files, and TLS connections on both real runtimes."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import ssl

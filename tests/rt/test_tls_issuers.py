@@ -1,7 +1,5 @@
 """Certificates as companies, cert-manager and Vault issue and renew them; see the guide on TLS."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """All certificates of a server and a client with mutual TLS are replaced while they run."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

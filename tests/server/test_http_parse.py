@@ -1,7 +1,5 @@
 """The HTTP/1.1 server: valid and invalid requests, timeouts, and protocol detection."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -5,8 +5,6 @@ value of each key and the values that it has sent since. After the restart, the 
 use the same directory, so later rounds also recover from earlier recoveries.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import signal

@@ -1,7 +1,5 @@
 """A server within the test process: configuration, ports, restarts, and a stop that finishes calls."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

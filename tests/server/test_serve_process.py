@@ -1,7 +1,5 @@
 """`pytikv serve` as a process: its output, signals, errors, and timestamps after a crash."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

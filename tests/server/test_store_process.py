@@ -1,7 +1,5 @@
 """`pytikv tikv-server` as a process: its disk fails, or its PD is missing or belongs to another cluster."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

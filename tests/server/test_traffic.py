@@ -1,7 +1,5 @@
 """Stores tell PD what was written and read in each region, and `doctor` finds a hot one."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import urllib.request

@@ -1,7 +1,5 @@
 """The option `addresses`: its forms, which key wins, and its errors."""
 
-from __future__ import annotations
-
 import pickle
 
 import pytest

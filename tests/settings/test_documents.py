@@ -1,7 +1,5 @@
 """The limits for configuration documents, at each reader of YAML, JSON and TOML."""
 
-from __future__ import annotations
-
 import json
 import tomllib
 

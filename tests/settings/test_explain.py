@@ -1,7 +1,5 @@
 """`pytikv config show`, and that every option has an explanation."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Sources of options: spellings, tables from several sources, and error messages."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import tempfile

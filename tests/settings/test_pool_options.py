@@ -1,7 +1,5 @@
 """The options for connections have their documented effects."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from typing import Any

@@ -1,7 +1,5 @@
 """Secrets appear in no message, repr or output."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

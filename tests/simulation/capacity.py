@@ -16,8 +16,6 @@ A station can also be slow or silent (`Trouble`). This happens before a command 
 long after its caller gave up, which is the hardest case for reporting outcomes. Use a station in one process.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import random
 from collections import deque

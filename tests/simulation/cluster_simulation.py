@@ -5,8 +5,6 @@ These are `simulated.SimulatedRun`s with the workloads and checks of `raw_simula
 snapshot isolation.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from typing import Any, Final, cast

@@ -1,7 +1,5 @@
 """The disk of a simulated process."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

@@ -17,8 +17,6 @@ the leader) affect PD.
 Clients connect to `URL`. `Fleet.tallies` contains the commands that each store has received.
 """
 
-from __future__ import annotations
-
 import copy
 import itertools
 from collections.abc import Awaitable, Callable, Mapping, Sequence

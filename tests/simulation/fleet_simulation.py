@@ -7,8 +7,6 @@ wrong: a write reported as NOT_APPLIED although it was sent, a response that bel
 write.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import random
 from collections.abc import Sequence

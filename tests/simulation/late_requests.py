@@ -5,8 +5,6 @@ it. Transactions must survive this: a late prewrite must find the record that th
 the simulated network cannot cause this, because they keep the order of a connection.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 from typing import Final

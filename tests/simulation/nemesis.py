@@ -4,8 +4,6 @@ Each fault ends after some time, and `heal` ends all. The run's seed determines 
 counts them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from pytikv.testing.sim import SimRuntime

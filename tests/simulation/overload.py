@@ -10,8 +10,6 @@ clients, roughly deadline times capacity, only a bounded queue in the store help
 during an overload need some seconds to adapt.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import json

@@ -6,8 +6,6 @@ PD, scheduling, stores and the wire protocol are the real code; only the machine
 disk had not synced. Unlike in `fleet`, leaders are elected, and each store has its own data.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import math

@@ -5,8 +5,6 @@ majority of disks and never changes; that a leader has all committed entries and
 term; and that a read sees everything committed before the read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Protocol
 

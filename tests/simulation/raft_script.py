@@ -27,8 +27,6 @@ An election takes 3 ticks, a heartbeat 1. Joint consensus and asynchronous stora
 Sources: etcd-io/raft rafttest; cockroachdb/datadriven for the format.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import random

@@ -9,8 +9,6 @@ majority of disks and never changes; that a leader has all committed entries and
 term; and that a read sees everything committed before the read. After the last fault, the group must be able to commit.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import hashlib
 import random

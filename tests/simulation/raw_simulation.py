@@ -4,8 +4,6 @@ This is a `simulated.SimulatedRun`. Clients run random operations (`raw_workload
 more, and the history is checked for linearizability, which the default options promise.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import random
 from collections.abc import Iterator

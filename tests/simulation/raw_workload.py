@@ -5,8 +5,6 @@ operations are get, put, delete, compare-and-swap and add; batches and scans are
 error a client continues, and the outcome that the error reports is in the history.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import random
 from collections.abc import Awaitable

@@ -7,8 +7,6 @@ Transactions of other levels only contribute their writes.
 The stores may give several commits one timestamp. These write different keys, and each must have seen the others.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 from collections.abc import Iterator, Mapping, Sequence

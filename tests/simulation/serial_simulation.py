@@ -8,8 +8,6 @@ to its prewrite is lost. In the end, the keys of these locks are locked and read
 must neither stay locked nor have data.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import random

@@ -7,8 +7,6 @@ Some operations are crowds: several calls of `run` at once, which read and chang
 all other clients. So they conflict, take turns and are retried. Each attempt is a transaction of the history.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import random

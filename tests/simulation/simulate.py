@@ -16,8 +16,6 @@ Seeds run in parallel processes (`--jobs`), on all cores by default. The exit co
 the run with exit code 130, and the summary says how to continue (`--start`).
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import functools

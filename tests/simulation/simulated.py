@@ -14,8 +14,6 @@ A run fails if it raises an error that is not a client's, logs an error, or does
 `digest`s.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import gc

@@ -12,8 +12,6 @@ Garbage collection deletes records, so `RecordingEngine` remembers them. There m
 more before you settle a history.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Whole clusters under simulated faults: the confirmed results remain valid, and planted mistakes are found."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

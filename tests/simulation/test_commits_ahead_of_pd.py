@@ -1,7 +1,5 @@
 """The simulation of transactions compares every commit with PD's clock."""
 
-from __future__ import annotations
-
 from pytikv.client.txn.writes.lock_requests import LockRequests
 from tests.simulation.txn_simulation import run_txn
 from tests.simulation.txn_workload import TxnRunOptions

@@ -1,7 +1,5 @@
 """A leader is cut off from its peers, so it accepts a compare-and-swap that it can never commit."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv import AsyncRawClient, DeadlineExceeded, Outcome, TikvError

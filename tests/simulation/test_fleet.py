@@ -1,7 +1,5 @@
 """The simulated cluster itself: region leaders, the effect of each fault, and stores with limited capacity."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

@@ -1,7 +1,5 @@
 """Raw data on several stores under faults, with protected clients: histories are linearizable, mistakes are found."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

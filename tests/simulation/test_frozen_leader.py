@@ -1,7 +1,5 @@
 """A leader's process freezes, and every call gives up before `rpc_timeout`."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

@@ -1,7 +1,5 @@
 """Goodput under overload, with protection and without, and its chart."""
 
-from __future__ import annotations
-
 import json
 import pathlib
 import xml.etree.ElementTree

@@ -1,7 +1,5 @@
 """The judge of Raft's guarantees accepts what Raft allows."""
 
-from __future__ import annotations
-
 from pytikv.server.raft.log import MemoryLog
 from pytikv.server.raft.messages import ConfState, Message, MessageKind, Snapshot
 from pytikv.server.raft.node import RaftNode

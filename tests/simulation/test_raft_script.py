@@ -1,7 +1,5 @@
 """Runs scripts in etcd's format, and checks the members' states after each command."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Raw data under simulated faults: histories are linearizable, runs replay, and planted mistakes are found."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import os

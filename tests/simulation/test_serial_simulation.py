@@ -1,7 +1,5 @@
 """Serializable transactions under simulated faults pass their replay, and fail it with each planted mistake."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Dozens of tasks on one client, under faults: calls that share requests behave as if each had its own."""
 
-from __future__ import annotations
-
 import functools
 from collections import Counter
 

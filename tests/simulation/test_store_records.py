@@ -1,7 +1,5 @@
 """Histories are compared with the store's own records: the results that clients got, and the actual writes."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv.codec import memcomparable

@@ -1,7 +1,5 @@
 """Transactions under simulated faults: isolation holds, runs replay, and some seed finds each planted mistake."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 from collections.abc import Callable

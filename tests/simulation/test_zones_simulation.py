@@ -1,7 +1,5 @@
 """Clusters with cut links and slow stores: the checks pass while clients forward requests and divert reads."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -8,8 +8,6 @@ The rule is hardest to keep right after a commit, which returns before its last 
 keys of a transaction when its commit has returned, while another task, which began during the commit, still reads them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from collections.abc import Iterator, Sequence

@@ -13,8 +13,6 @@ and clocks jump. At the end every key is locked, and everything is read in one s
 * *bank*: every transaction that reads all accounts must see the same total.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import random
 from collections import Counter

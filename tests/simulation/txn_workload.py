@@ -16,8 +16,6 @@ After an error a client continues, and the outcome that the error reports is in 
 transaction report different outcomes, the simulation fails.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import itertools

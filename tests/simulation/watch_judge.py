@@ -7,8 +7,6 @@
 * The watches of a consumer that restarts must have delivered every version at least once.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 from collections import Counter, defaultdict

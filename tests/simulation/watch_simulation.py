@@ -11,8 +11,6 @@ When the faults have ended, a last client dies during a commit. Every consumer m
 the store, and the transactions are judged as in any other run.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import random

@@ -5,8 +5,6 @@ The faults last longer than there, so that clients notice them and change their 
 and one more raw client repeats lost writes: it must never see one of its earlier values return.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import random

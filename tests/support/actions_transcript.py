@@ -11,8 +11,6 @@ Mutations: ``a=1`` (put), ``-a`` (delete), ``lock:a``, ``insert:a=1``, ``absent:
 suffix ``!e`` or ``!n`` adds an assertion (Exist, NotExist). The value ``long`` has 300 bytes.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar

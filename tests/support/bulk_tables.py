@@ -1,7 +1,5 @@
 """Tables for the tests of loading and exporting files. Other processes import them from here."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 

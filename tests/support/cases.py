@@ -1,7 +1,5 @@
 """Cases for parameters that do not affect each other, so that their product would repeat the same checks."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
 from collections import Counter

@@ -1,7 +1,5 @@
 """Runs the command line inside the test, with its own embedded store."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import json

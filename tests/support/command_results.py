@@ -1,7 +1,5 @@
 """Runs `pytikv` in this process for tests that name their own store, and checks how it ends."""
 
-from __future__ import annotations
-
 import re
 
 from typer.testing import CliRunner

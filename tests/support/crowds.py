@@ -4,8 +4,6 @@ A round trip takes 1 ms, and work takes no time. A test is an async function wit
 `in_simulation`.
 """
 
-from __future__ import annotations
-
 import functools
 from collections import Counter
 

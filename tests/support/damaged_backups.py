@@ -1,7 +1,5 @@
 """Damages the files of a backup."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 

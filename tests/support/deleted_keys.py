@@ -1,7 +1,5 @@
 """Counts the deleted keys that the scans of a store in memory pass over. On TiKV, they make a scan slow."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv.server.engine.interface import CF_WRITE

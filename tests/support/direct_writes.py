@@ -1,7 +1,5 @@
 """Writes that pass a table by, as those of a program that knows neither its indexes nor its catalog."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Runs a test with each storage engine."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 

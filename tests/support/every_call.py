@@ -4,8 +4,6 @@ Each entry of `CALLS` is a coroutine function that takes `Clients`. With blockin
 runs it without a loop. The entries can run in any order, and any number of times.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import inspect

@@ -1,7 +1,5 @@
 """An executor that stands for other processes, but runs its tasks in the caller's thread."""
 
-from __future__ import annotations
-
 from concurrent.futures import Executor, Future
 
 

@@ -1,7 +1,5 @@
 """A table whose rows expire, and a clock that moves the timestamps of an embedded store."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 from typing import Any

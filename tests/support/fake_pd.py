@@ -1,7 +1,5 @@
 """Fake PDs on real sockets, a runtime without an event loop, and fixtures that run tests on both runtimes."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import threading

@@ -1,7 +1,5 @@
 """Runs a part of a test in a forked child of the test's process."""
 
-from __future__ import annotations
-
 import faulthandler
 import os
 import pickle

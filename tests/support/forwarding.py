@@ -1,7 +1,5 @@
 """Cuts the client of a scene off from a store, so that another store forwards its requests."""
 
-from __future__ import annotations
-
 from tests.simulation.fleet import store_name
 
 

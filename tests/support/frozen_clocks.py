@@ -1,7 +1,5 @@
 """Freezes the clock with freezegun, as the tests of a user's program do."""
 
-from __future__ import annotations
-
 import contextlib
 import datetime
 import sys

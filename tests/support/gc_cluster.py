@@ -1,7 +1,5 @@
 """A simulated server for tests of garbage collection. The fixture `play` runs a script on it."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any
 

@@ -4,8 +4,6 @@ A `Typed` pairs a type with a strategy for its values. `is_sure` says that table
 values may be refused, but never changed.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import decimal

@@ -1,7 +1,5 @@
 """Recording sinks and an in-memory pair of HTTP/2 engines, for tests without an event loop."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

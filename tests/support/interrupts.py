@@ -1,7 +1,5 @@
 """Ctrl-C at a chosen point of the library's code."""
 
-from __future__ import annotations
-
 import ctypes
 import dis
 import gc

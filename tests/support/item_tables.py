@@ -1,7 +1,5 @@
 """Declares the table `item` for a given class, or for a protobuf message with given fields."""
 
-from __future__ import annotations
-
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 from pytikv.model import Table

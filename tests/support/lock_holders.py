@@ -1,7 +1,5 @@
 """Transactions that hold locks or wait for them in a simulated cluster."""
 
-from __future__ import annotations
-
 import pytikv
 from tests.simulation.fleet import URL
 

@@ -4,8 +4,6 @@ The clock advances a little with each turn, and quickly while the loop is idle. 
 time, and a slow machine lets no lease expire. It is the clock of the loop and of every `AioRuntime` that is made on it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import selectors
 import time

@@ -1,7 +1,5 @@
 """A server with its parsed metrics, and the metric names of real servers."""
 
-from __future__ import annotations
-
 import asyncio
 import urllib.error
 import urllib.request

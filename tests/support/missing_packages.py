@@ -6,8 +6,6 @@ and leaves a trace. A test that fails after such an import is reported as skippe
 the full run of CI, the plugin does nothing.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import os
 import tempfile

@@ -3,8 +3,6 @@
 Every fake responds at once, so a coroutine runs to its end in one step. Only sleeps let time pass.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import random
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The blocking and the asyncio client behind one interface, so that one suite tests both."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -5,8 +5,6 @@ final check. A client that crashes is replaced by another process. `Tally` count
 done.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 from collections.abc import AsyncIterator

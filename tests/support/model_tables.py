@@ -1,7 +1,5 @@
 """The same record as four kinds of classes, and tables that can be compared with a dictionary."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable
 from typing import Any

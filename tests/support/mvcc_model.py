@@ -1,7 +1,5 @@
 """A model of MVCC: a dict of versions with a simple implementation of all reads."""
 
-from __future__ import annotations
-
 from pytikv.codec import memcomparable
 from pytikv.server.engine.interface import CF_DEFAULT, CF_LOCK, CF_WRITE, WriteBatch
 from pytikv.server.mvcc.keys import TS_MAX, data_key

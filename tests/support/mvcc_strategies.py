@@ -1,7 +1,5 @@
 """Hypothesis strategies for records, keys and timestamps."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 from pytikv.server.mvcc.records import SHORT_VALUE_MAX, Lock, LockType, Write, WriteType

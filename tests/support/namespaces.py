@@ -4,8 +4,6 @@ Run as a program, this module is the first process in the namespaces. It accepts
 opened outside, and passes them on to ports inside. Nothing outside the new namespaces is changed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import subprocess

@@ -5,8 +5,6 @@ PD 6.5.12 and 7.3.0 server/api/router.go; PD 7.5.7 pkg/schedule/scatter/region_s
 pkg/gc/safepoint.go and pkg/storage/endpoint/gc_safe_point.go.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import posixpath
 import weakref

@@ -13,8 +13,6 @@ differs. A test fails if a store gets
 Source: kvproto at the commits that the release tags of TiKV name in Cargo.lock.
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 import re

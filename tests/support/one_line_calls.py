@@ -1,7 +1,5 @@
 """Calls of a table that are given the client, recorded as a history of registers, and the judge of that history."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import itertools

@@ -8,8 +8,6 @@ out, since clients need them to adapt.
 for some seconds. The question is whether retries keep the store overloaded after the fault has ended.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """Servers on free ports, with calls to their PD over sockets, and a PD with stores that only execute its orders."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import urllib.request

@@ -1,7 +1,5 @@
 """Run RPCs of a `KvService` in the calling thread."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

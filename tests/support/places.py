@@ -9,8 +9,6 @@ A test that takes its store from here also runs on real TiKV, in `make test-tikv
 | `embedded v1ttl`, `served v1ttl` | the same with TTL | a wiped cluster with TTL |
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import uuid

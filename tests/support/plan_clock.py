@@ -4,8 +4,6 @@ A response that is 5 ms late changes which path a query starts with. So this clo
 To test slow responses, use `tests.support.round_trips.simulate` and let an interceptor sleep.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Ports for tests that must know a port before something listens on it."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

@@ -1,7 +1,5 @@
 """Runs a real Prometheus in its own process, and sends it the same queries as Grafana."""
 
-from __future__ import annotations
-
 import json
 import math
 import shutil

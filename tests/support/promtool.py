@@ -1,7 +1,5 @@
 """Checks alert rules with Prometheus' own tool."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

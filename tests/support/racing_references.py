@@ -1,7 +1,5 @@
 """Calls that add children and delete their parents, at all isolation levels, and a judge that looks for orphans."""
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import dataclasses

@@ -1,7 +1,5 @@
 """A telemetry sink that records all calls and their steps."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """The RPCs that a client sends to a region, as parameters of tests."""
 
-from __future__ import annotations
-
 from pytikv.client.connections import rpcs
 
 TO_A_REGION = {rpc.name: rpc for rpc in rpcs._ALL if rpc is not rpcs.UNSAFE_DESTROY_RANGE}

@@ -3,8 +3,6 @@
 A body awaits `done(...)` for each call. With a blocking client it never waits.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

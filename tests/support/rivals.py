@@ -1,7 +1,5 @@
 """A second transaction that stands for another program, although the test begins it inside the block of the first."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Counts the round trips of a table's calls, on a simulated server with a fixed delay."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 

@@ -1,7 +1,5 @@
 """`harness` runs a scenario (an `async def` with the runtime as its parameter) on each kind of runtime."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import datetime

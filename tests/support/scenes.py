@@ -1,7 +1,5 @@
 """Runs scripts with raw clients and a simulated cluster of PD and three stores. Store i leads region i."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

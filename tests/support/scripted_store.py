@@ -4,8 +4,6 @@ It implements only the rules that reads and lock resolving need, on lists of ver
 in the simulated world of `testing.sim`, where waiting takes no real time.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Iterator
 from typing import Any

@@ -11,8 +11,6 @@
 * `make test` draws at most `_QUICK_EXAMPLES` examples for a property test. All other runs draw the full number.
 """
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """PD and three stores in this process, on real sockets. `run` gives them a simulated clock."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path

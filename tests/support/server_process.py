@@ -1,7 +1,5 @@
 """Runs servers in separate processes, started like `pytikv serve`."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Checks the stores of a test at its end."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Interrupts jobs, checks and migrations from their progress callbacks."""
 
-from __future__ import annotations
-
 import pytest
 
 

@@ -1,7 +1,5 @@
 """Runs the same tests of tables with the blocking and the asyncio client, embedded and over the network."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

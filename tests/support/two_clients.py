@@ -1,7 +1,5 @@
 """Two clients of one simulated server, and the options of each commit protocol."""
 
-from __future__ import annotations
-
 from pytikv import AsyncTransactionClient
 from pytikv.server.config import ServeConfig
 from pytikv.server.serve import Server

@@ -1,7 +1,5 @@
 """A minimal client for transactions on a `TxnStorage`. It waits in the calling thread."""
 
-from __future__ import annotations
-
 import itertools
 import threading
 from collections.abc import Callable

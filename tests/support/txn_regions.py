@@ -3,8 +3,6 @@
 In a subclass, `_serve` returns a store's response, and `known` has the regions that the client has cached.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterable, Sequence
 from typing import Any

@@ -4,8 +4,6 @@
 be killed at any request. `Node.faults` has the planned faults, `Node.steps` the requests that were sent.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools

@@ -1,7 +1,5 @@
 """Waiting for a condition that another thread, task or process brings about, if there is no event to wait for."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

@@ -1,7 +1,5 @@
 """A simulated cluster that records each call: its headers, its context, and how it ended."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial

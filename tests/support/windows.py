@@ -5,8 +5,6 @@ code* misses such a function, or if it starts a local cluster. The same error in
 Use `posix_only` for a test that runs on Windows, but expects the behaviour of POSIX.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -14,8 +14,6 @@ A test fails after any of these:
   `breaks_connections`.
 """
 
-from __future__ import annotations
-
 import functools
 import mmap
 import os

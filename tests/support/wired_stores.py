@@ -1,7 +1,5 @@
 """Stores in one simulated process, without PD and clients."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Awaitable, Callable
 

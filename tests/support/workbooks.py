@@ -1,7 +1,5 @@
 """Write workbooks with the libraries of users' programs: openpyxl, xlwt and odfpy; `.xlsb` by its specification."""
 
-from __future__ import annotations
-
 import datetime
 import struct
 import zipfile

@@ -5,8 +5,6 @@ Workers cannot take over each other's tests here. So a run with `--long`, whose 
 duration, keeps the scheduler of its `--dist` option.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Whatever a test leaves in a store or does to the session's server, the next test can use it."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

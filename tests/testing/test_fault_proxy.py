@@ -1,7 +1,5 @@
 """The fault proxy, with a server that echoes."""
 
-from __future__ import annotations
-
 import socket
 import socketserver
 import threading

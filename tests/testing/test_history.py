@@ -1,7 +1,5 @@
 """Recording of histories: times, outcomes of errors, files."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The leak guard finds leaks, and reports nothing else."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

@@ -1,7 +1,5 @@
 """The checker is tested with valid, invalid and generated histories."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

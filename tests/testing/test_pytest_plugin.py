@@ -1,7 +1,5 @@
 """The pytest plugin in a separate project, which finds it by its entry point."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

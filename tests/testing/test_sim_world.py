@@ -1,7 +1,5 @@
 """The simulated world: virtual time, determinism, and faults of network and processes."""
 
-from __future__ import annotations
-
 import logging
 import os
 import subprocess

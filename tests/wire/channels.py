@@ -1,7 +1,5 @@
 """Runs a coroutine with a client channel, on a given kind of runtime."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Coroutine

@@ -1,7 +1,5 @@
 """A call that is cancelled together with its request."""
 
-from __future__ import annotations
-
 import asyncio
 
 from pytikv.rt.aio import AioRuntime

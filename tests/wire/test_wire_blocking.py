@@ -1,7 +1,5 @@
 """The channel on the blocking runtime, its short path, and errors for peers with other protocols."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import datetime

@@ -1,7 +1,5 @@
 """The client's channel with a scripted server in memory, on asyncio: batches, errors, deadlines, closing."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -1,7 +1,5 @@
 """The first bytes of a connection: their order, and connections that end within the server's first frame."""
 
-from __future__ import annotations
-
 import pytest
 
 import pytikv

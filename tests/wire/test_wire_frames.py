@@ -1,7 +1,5 @@
 """Every frame of a BatchCommands stream is valid, by the judgement of `h2` and protobuf."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import h2.config

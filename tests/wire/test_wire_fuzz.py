@@ -1,7 +1,5 @@
 """Random frames and bytes for a server connection and a channel: no exception escapes, and no memory is kept."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import Any

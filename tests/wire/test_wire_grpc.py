@@ -1,7 +1,5 @@
 """Message framing, timeouts, status texts, content types."""
 
-from __future__ import annotations
-
 import gzip
 import pickle
 import struct

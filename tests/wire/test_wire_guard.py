@@ -1,7 +1,5 @@
 """The guard of all tests notices faults that a retry hides."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

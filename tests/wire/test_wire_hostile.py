@@ -1,7 +1,5 @@
 """Input of broken or hostile peers: each kind causes the right error, and memory does not grow."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from typing import Any

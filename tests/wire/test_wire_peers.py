@@ -1,7 +1,5 @@
 """Our engine with the `h2` library, in memory, in both roles."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import h2.config

@@ -1,7 +1,5 @@
 """A connection with an unanswered request ends with a reset, so that the kernel does not deliver the request later."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

@@ -1,7 +1,5 @@
 """The server's connection: calls, errors, limits, backpressure and shutdown, with our channel or raw frames."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any

@@ -1,7 +1,5 @@
 """Replace a file in one durable step."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

@@ -1,7 +1,5 @@
 """Resets context variables in coroutines, which may be abandoned."""
 
-from __future__ import annotations
-
 from contextvars import Token
 from typing import Any
 

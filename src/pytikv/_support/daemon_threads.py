@@ -1,7 +1,5 @@
 """Runs blocking calls in parallel. Unlike with `ThreadPoolExecutor`, a call that hangs lets the process end."""
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable

@@ -9,8 +9,6 @@ Windows has these rules, of which Wine enforces only some:
 * Text files and pipes use a code page and CRLF unless a program states otherwise.
 """
 
-from __future__ import annotations
-
 import errno
 import io
 import os

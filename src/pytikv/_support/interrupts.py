@@ -6,8 +6,6 @@ wide class, and does not raise the same exception again, first calls `pass_inter
 such an exception is recognized.
 """
 
-from __future__ import annotations
-
 import sys
 from types import TracebackType
 

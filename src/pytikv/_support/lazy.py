@@ -1,7 +1,5 @@
 """Names that a module imports at their first use, so that programs start quickly."""
 
-from __future__ import annotations
-
 import importlib
 import sys
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """Replaces the handlers of signals for a block, and keeps waits open to Ctrl-C."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 import sys

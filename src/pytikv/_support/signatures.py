@@ -1,7 +1,5 @@
 """The signatures of the program's functions and classes."""
 
-from __future__ import annotations
-
 import inspect
 from annotationlib import Format
 from collections.abc import Callable

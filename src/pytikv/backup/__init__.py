@@ -27,8 +27,6 @@ The example goes through the packages as follows:
    `store/writer` stores the marker, writes the blocks, checks the whole range, and removes the marker.
 """
 
-from __future__ import annotations
-
 from pytikv.errors import ConfigError
 
 try:

@@ -1,7 +1,5 @@
 """The errors of backups. Database errors pass through unchanged."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pytikv.backup.spans import Span

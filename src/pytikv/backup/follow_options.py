@@ -1,7 +1,5 @@
 """The argument `follow` of `backup` and `copy`."""
 
-from __future__ import annotations
-
 import dataclasses
 
 from pytikv.client.arguments import MAX_BARRIER_TTL_S, check_count, check_seconds

@@ -3,8 +3,6 @@
 `store/passes.py` moves the data, as a job of `pytikv.jobs`. The threads of `Job.run` only compare and read files.
 """
 
-from __future__ import annotations
-
 import contextvars
 import dataclasses
 import logging

@@ -1,7 +1,5 @@
 """`BackupInfo`, the entry that `list_backups` returns for each backup."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 from collections.abc import Iterable

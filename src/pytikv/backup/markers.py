@@ -48,8 +48,6 @@ These keys are also used in the following ways:
 * The note of a follower that you have abandoned stays in the cluster. You may delete such a note.
 """
 
-from __future__ import annotations
-
 import enum
 import hashlib
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Converts and formats *moments*: points in time that the caller gives as a timestamp or a datetime."""
 
-from __future__ import annotations
-
 import datetime
 from typing import Final, Literal
 

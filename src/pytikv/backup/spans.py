@@ -1,7 +1,5 @@
 """`Span`, a range of transactional or raw keys, and set operations on spans. An empty end means no limit."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from itertools import pairwise
 from typing import Final, Literal

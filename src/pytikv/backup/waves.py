@@ -1,7 +1,5 @@
 """Processes the tasks of a large backup in batches, called *waves*, so that they need not all be in memory."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final

@@ -5,8 +5,6 @@ Every transaction pays for this, so the usual case is kept short: a block that h
 transaction ends, and `current_block()` is then false.
 """
 
-from __future__ import annotations
-
 import weakref
 from contextvars import ContextVar
 from typing import Any, Final

@@ -11,8 +11,6 @@ The user token is a `Secret`. It appears in no repr, pickle or `dataclasses.asdi
 Limits: `MAX_TEXT` characters for a text, `MAX_TOKEN` bytes for a token, `MAX_BAGGAGE` bytes for the encoded baggage.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import re

@@ -7,8 +7,6 @@ dropped one by one, and their properties (after a semicolon) always.
 Sources: W3C Trace Context (level 1, sections 3.2 and 3.3), W3C Baggage (3.3), grpc, doc/PROTOCOL-HTTP2.md (Timeout).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import islice

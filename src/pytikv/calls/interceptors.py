@@ -17,8 +17,6 @@ exception never claims that the write was not applied.
 Source of the idea: client-go tikvrpc/interceptor/interceptor.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from typing import Any
 

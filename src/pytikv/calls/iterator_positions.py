@@ -9,8 +9,6 @@ function's closure is intact unless it is known to have lost items, because that
 sources of ids, their HTTP responses, and the cursors that each attempt executes again.
 """
 
-from __future__ import annotations
-
 import contextlib
 import csv
 import functools

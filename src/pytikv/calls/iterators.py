@@ -12,8 +12,6 @@ closure, the retry is refused if it shows that it has lost items (`iterator_posi
 Here, "iterator" includes each iterable that is no collection, because it may wrap an iterator, as a progress bar does.
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 import logging

@@ -9,8 +9,6 @@ to a number of such writes. There are three kinds of counts:
   with `count_writes`: commits, deletions of ranges, splits, and requests that change the state of PD.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from types import TracebackType

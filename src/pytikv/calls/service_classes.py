@@ -5,8 +5,6 @@ and threads, for calls that begin later. The option `service_class` or `with pyt
 selects the class of a call. Its seconds replace `timeout`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, MutableMapping
 

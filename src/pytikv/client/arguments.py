@@ -4,8 +4,6 @@ Keys and values must be `bytes`: text has no single encoding, and a mutable buff
 empty key is allowed. Length limits are checked by the stores, and for raw keys by `client.raw.long_keys`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """The result of batch writers, for raw pairs and for table records."""
 
-from __future__ import annotations
-
 import dataclasses
 import logging
 from collections.abc import Hashable

@@ -1,7 +1,5 @@
 """What the batch writers for raw pairs and for records share: their limits, their result and the end of their block."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Hashable
 from types import TracebackType

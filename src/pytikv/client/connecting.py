@@ -1,7 +1,5 @@
 """What `connect` of an asyncio client returns."""
 
-from __future__ import annotations
-
 from collections.abc import Coroutine, Generator
 from contextlib import AbstractAsyncContextManager
 from types import TracebackType

@@ -1,7 +1,5 @@
 """Hand a client over to the workers of a job, in other threads or processes. For the library itself."""
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -6,8 +6,6 @@ options, and the client and each of its views move there when they are used. In 
 successor, so a client that was not used for a generation follows the chain to its end.
 """
 
-from __future__ import annotations
-
 import threading
 from contextvars import Context
 from typing import Any, Final, Protocol

@@ -4,8 +4,6 @@ The functions block. They ignore the keyspace of the URL, which need not exist y
 Source: PD server/apiv2/handlers/keyspace.go.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Awaitable, Callable

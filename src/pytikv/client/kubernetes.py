@@ -1,8 +1,6 @@
 """Connections to a cluster in Kubernetes. `pytikv.k8s`, which needs the extra ``k8s``, is loaded only if they are
 used."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import importlib

@@ -14,8 +14,6 @@ Calls that are refused because of their arguments or a closed client are not rec
 coroutine and its tasks run, so lower layers find the record with `current_record()`.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, NamedTuple, cast

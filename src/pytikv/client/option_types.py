@@ -1,8 +1,6 @@
 # `make generate` writes this file from settings/client_config.py:ClientConfig. Do not edit it.
 """The keyword options of clients, for type checkers and editors. `ClientConfig` describes and checks each option."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypedDict

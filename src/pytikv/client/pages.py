@@ -4,8 +4,6 @@ Stores limit a response only by its number of pairs. `PageSize` limits its bytes
 are requested. `Paging` says how the pages of one scan grow, and `client.scanning` requests them.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Coroutine, Iterator, Sequence
 from typing import Any, Final, NamedTuple, Protocol
 

@@ -5,8 +5,6 @@ port-forward of Kubernetes. Each request has a connection of its own, and is sen
 go to a follower, which passes it on to the leader.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import io

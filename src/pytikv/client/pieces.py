@@ -1,7 +1,5 @@
 """Divides a scan's range by regions, in either direction. Keys are in wire form."""
 
-from __future__ import annotations
-
 from pytikv.client.pages import Span
 from pytikv.client.requests.by_region import Piece, RegionMap
 from pytikv.client.requests.call import Call

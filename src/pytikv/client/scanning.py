@@ -16,8 +16,6 @@ asks for it.
 A scan can be dropped at any point and needs no `close`. Its task ends with the response, or within `_DROPPED_S`.
 """
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial

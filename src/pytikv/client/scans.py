@@ -2,8 +2,6 @@
 #   Scans from client/scans.py:AsyncScans
 """The methods for scans, which raw clients, transactions and snapshots share."""
 
-from __future__ import annotations
-
 import abc
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from typing import Final

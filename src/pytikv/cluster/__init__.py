@@ -1,7 +1,5 @@
 """Local clusters: PD and stores as processes on this machine, to test how an application handles their failures."""
 
-from __future__ import annotations
-
 from pytikv.cluster.asynchronous import AsyncLocalCluster, AsyncLocalServer, AsyncLocalStore
 from pytikv.cluster.errors import ClusterError
 from pytikv.cluster.local import LocalCluster

@@ -1,7 +1,5 @@
 """Finding the real `pd-server` and `tikv-server` on this machine."""
 
-from __future__ import annotations
-
 import functools
 import os
 import re

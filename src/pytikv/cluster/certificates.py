@@ -4,8 +4,6 @@ Needs the package cryptography from the extra ``cluster``. The authority's key i
 can be signed.
 """
 
-from __future__ import annotations
-
 import datetime
 import ipaddress
 import os

@@ -5,8 +5,6 @@ A connection carries one command as a line of JSON, ``{"command": "kill", "serve
 the other in its own thread, so it needs no locks.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

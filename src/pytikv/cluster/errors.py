@@ -1,7 +1,5 @@
 """The error of local clusters."""
 
-from __future__ import annotations
-
 from pytikv.errors import TikvError
 
 

@@ -3,8 +3,6 @@
 Every command to a store contains all of its faults, so earlier commands do not matter.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 from collections.abc import Iterable, Mapping

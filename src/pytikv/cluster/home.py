@@ -11,8 +11,6 @@ called ``cluster-N`` and are deleted when they stop. The files of crashed cluste
 starts.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import itertools

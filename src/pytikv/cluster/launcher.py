@@ -5,8 +5,6 @@ is Up, every region has its replicas, and a write succeeds. If a server ends dur
 end of its log.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import shutil

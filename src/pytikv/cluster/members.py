@@ -4,8 +4,6 @@ pytikv's servers accept the flags and TOML keys of real PD and TiKV, so the same
 get settings that suit a laptop. Sources: pd-server's and tikv-server's flags, tiup's playground.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The child processes of a local cluster and their ports. Only this module starts, signals and reaps them."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import signal
@@ -42,7 +40,7 @@ class Processes:
         process = self._running.get(name)
         return None if process is None else process.poll()
 
-    def signal(self, name: str, number: signal.Signals) -> None:
+    def signal(self, name: str, number: int) -> None:
         """Send a signal to a server, if it runs."""
         process = self._running.get(name)
         if process is not None:

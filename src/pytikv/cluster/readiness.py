@@ -1,7 +1,5 @@
 """Decides from PD's responses whether a cluster is ready: every store is Up, every region has its replicas. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Reports the state of a running cluster: its processes, and its stores and regions according to PD."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import http.client

@@ -1,7 +1,5 @@
 """`pytikv cluster up`: runs a cluster and executes commands until a signal arrives."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 from collections.abc import Callable, Mapping

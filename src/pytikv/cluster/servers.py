@@ -1,7 +1,5 @@
 """The servers of a running local cluster, and the faults that they can have."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 from collections.abc import Iterator

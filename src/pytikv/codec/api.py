@@ -13,8 +13,6 @@ API v1ttl needs no codec: requests carry version V1 and the store decides (clien
 Source: client-go internal/apicodec/codec_v1.go and codec_v2.go.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Final
 

@@ -7,8 +7,6 @@ values or none are empty. Other responses, and those with errors, are left to th
 Field numbers: kvproto's RawScanResponse, ScanResponse, RawBatchGetResponse, BatchGetResponse, KvPair.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import cache
 from itertools import repeat

@@ -11,8 +11,6 @@ malformed input, and allocates memory in proportion to its input.
 Source: kvproto, proto/tikvpb.proto; protobuf's encoding guide.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from functools import lru_cache

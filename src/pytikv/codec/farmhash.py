@@ -6,8 +6,6 @@ for a short key.
 Source: google/farmhash src/farmhash.cc, namespace farmhashna (facts). The tests compare with another implementation.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 _MASK: Final = (1 << 64) - 1

@@ -1,7 +1,5 @@
 """UUIDs, dates, times and durations as parts of tuple keys. `codec.tuples` lists the formats, which never change."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple

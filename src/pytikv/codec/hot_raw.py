@@ -10,8 +10,6 @@ Decoders handle the responses of a healthy store. For everything else (a region 
 another order of fields) they return UNUSUAL, and the caller parses the message with protobuf. They never raise.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Sequence
 from functools import lru_cache

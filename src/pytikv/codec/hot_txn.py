@@ -5,8 +5,6 @@ bytes of them are skipped. Any other unexpected field gives UNUSUAL.
 Field numbers: kvproto's GetRequest, GetResponse.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Final
 

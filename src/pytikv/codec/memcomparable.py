@@ -10,8 +10,6 @@ border unchanged.
 Source: tikv components/codec/src/byte.rs (MemComparableByteCodec), client-go util/codec/bytes.go.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable
 

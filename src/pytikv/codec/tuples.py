@@ -39,8 +39,6 @@ InvalidArgument. Types are kept apart: 1, 1.0 and True are three different keys.
 Source: FoundationDB design/tuple.md, for the codes below 40.
 """
 
-from __future__ import annotations
-
 import decimal
 import enum
 import operator

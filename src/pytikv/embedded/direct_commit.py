@@ -1,7 +1,5 @@
 """Which transactions an embedded store commits without the protocol (`EmbeddedTxn.commit_directly`). No I/O."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterable, Sequence
 from operator import attrgetter

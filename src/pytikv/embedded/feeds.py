@@ -4,8 +4,6 @@ They are the streams of a server, without gRPC. The store is one region with the
 no epoch. Resolved timestamps come more often than from a server, because they cost no request to PD.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pytikv.proto import metapb_pb2 as metapb

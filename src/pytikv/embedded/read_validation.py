@@ -9,8 +9,6 @@ validation never waits and reports no conflict. If it finds a lock or a change, 
 the protocol decides.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Sequence
 from contextlib import closing

@@ -21,8 +21,6 @@ Work on more than `INLINE_KEYS` keys and on ranges runs in another thread. After
 ClientClosed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import threading

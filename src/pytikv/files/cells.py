@@ -1,7 +1,5 @@
 """Special cell values of workbooks and Arrow, and the conversion of typed cells to strings. No I/O."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 from typing import Any, Final

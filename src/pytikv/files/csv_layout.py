@@ -5,8 +5,6 @@ around them. `detect_layout` tries the usual separators, and takes the first rec
 header.
 """
 
-from __future__ import annotations
-
 import collections
 import csv
 import functools

@@ -11,8 +11,6 @@ below it are read in its column order. If real data equals the column names, our
 such a record is read as data.
 """
 
-from __future__ import annotations
-
 import csv
 import dataclasses
 import functools

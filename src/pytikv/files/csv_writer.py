@@ -6,8 +6,6 @@ backslash. A row with the names of the columns has its first cell quoted, which 
 row with a cell whose lines look like rows has its other cells quoted too, which tells it from stray quotes.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from typing import Final

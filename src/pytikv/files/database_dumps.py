@@ -7,8 +7,6 @@ change each of these rules.
 Source: PostgreSQL's documentation of COPY, "Text Format", and the files that PostgreSQL and MariaDB write.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import re

@@ -10,8 +10,6 @@ values contain backslashes, so files count as dumps only in these cases:
 Other files keep their backslashes. If these could be escapes, a note tells the user which options to pass.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Scan a text file for evidence of whether it is a database dump or plain CSV. `dialects` draws the conclusion."""
 
-from __future__ import annotations
-
 import contextlib
 import csv
 import re

@@ -5,8 +5,6 @@ backslashes are ordinary text (``C:\temp``), and characters beyond ASCII become 
 line keep their value (surrogateescape). `unescape(escape(data)) == data` for all bytes.
 """
 
-from __future__ import annotations
-
 import re
 
 _TABLE = {code: f"\\x{code:02x}" for code in (*range(0x20), *range(0x7F, 0x100))} | {0x5C: "\\\\"}

@@ -1,7 +1,5 @@
 """Detect the format of a file. Workbooks and Parquet are recognized by their content, whatever their names are."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import zipfile

@@ -11,8 +11,6 @@ by the same rule. An apostrophe alone would not do, because other files have tex
 with `-`, `+` or `@`, as in lists and phone numbers, so these are marked only if they call a function or a program.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from typing import Final

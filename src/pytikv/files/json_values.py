@@ -1,7 +1,5 @@
 """Parse and write the JSON values of a file without losing digits. No I/O."""
 
-from __future__ import annotations
-
 import datetime
 import json
 import re

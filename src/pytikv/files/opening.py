@@ -4,8 +4,6 @@ The text is UTF-8 unless the caller names another encoding. A file is read once 
 refused before the first row is written.
 """
 
-from __future__ import annotations
-
 import codecs
 import contextlib
 import dataclasses

@@ -6,8 +6,6 @@ fails, the target stays as it was. `-` is standard output, which has no such gua
 This module also has `Checkpoint`, the progress file of an import of raw pairs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import gzip

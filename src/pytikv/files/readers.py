@@ -8,8 +8,6 @@ columns. Strings are used as they are, and numbers and booleans as the file writ
 values, but not keys.
 """
 
-from __future__ import annotations
-
 import contextlib
 import csv
 import dataclasses

@@ -4,8 +4,6 @@ A progress file keeps the number of acknowledged rows with their checksum. The c
 and not their lines, so rows after them can be corrected, and the file can be saved with other line ends.
 """
 
-from __future__ import annotations
-
 import array
 import zlib
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -6,8 +6,6 @@ A *field spec* is the name of a column (``icao``) or a template with columns in 
 converted to bytes by the *encoding* of the file: ``text`` (UTF-8), ``escaped``, ``hex`` or ``base64``.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import operator

@@ -1,7 +1,5 @@
 """Controls Python's cycle collector."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 from collections.abc import Iterator

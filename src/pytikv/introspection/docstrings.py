@@ -1,7 +1,5 @@
 """Reads the strings below the fields of a class from its source file. Python does not keep them at run time."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import itertools

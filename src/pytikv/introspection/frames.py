@@ -8,8 +8,6 @@ arguments. pytikv and the libraries below it raise only their own classes, so an
 has come from outside. In a user's callback, it counts as the failure of that callback, unless it is no `Exception`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from functools import partial

@@ -1,7 +1,5 @@
 """Look into the functions and classes of the program. They are never called."""
 
-from __future__ import annotations
-
 import sys
 import types
 from collections.abc import Iterator

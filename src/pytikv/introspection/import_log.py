@@ -4,8 +4,6 @@ A deployment may replace the files of a running process. The log is an entry of 
 it changes no import. It leaves out Python's own modules, and reads no file of an installed package.
 """
 
-from __future__ import annotations
-
 import contextlib
 import importlib.machinery
 import itertools

@@ -5,8 +5,6 @@ take a model or a pydantic dataclass. Those that are `attrgetter`s run for each 
 cost too much, and they raise AttributeError for other classes.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from annotationlib import Format, get_annotations
 from collections.abc import Callable

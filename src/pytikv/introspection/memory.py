@@ -4,8 +4,6 @@ glibc keeps freed memory, in a separate heap for each thread, so a process stays
 another C library, the functions for heaps have no effect. Source: mallopt(3), malloc_trim(3).
 """
 
-from __future__ import annotations
-
 import ctypes
 import sys
 from typing import Final

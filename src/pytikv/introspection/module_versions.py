@@ -1,7 +1,5 @@
 """Which versions of the program's module files a process runs, or would run if it imported them now."""
 
-from __future__ import annotations
-
 import ast
 import contextlib
 import functools

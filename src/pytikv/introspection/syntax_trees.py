@@ -3,8 +3,6 @@
 Stores keep digests of the result, so it must be the same with every version of Python, which `ast.dump` is not.
 """
 
-from __future__ import annotations
-
 import ast
 import types
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ a callback of any other form, the answer is no. asyncio's public call graph woul
 of a task group as waiting while the group's block still runs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 from collections.abc import Iterator

@@ -13,8 +13,6 @@ Python has no public way to tell which thread imports a module, or to free its l
 nothing, the rest of the handling of forks still works, and the tests of this module fail.
 """
 
-from __future__ import annotations
-
 import _thread
 import sys
 from types import BuiltinFunctionType

@@ -4,8 +4,6 @@ A function reaches the names that its bytecode loads. Of a module that it loads 
 that any reached code names. Code that finds names by text, as `globals()` and `getattr` do, reaches all of them.
 """
 
-from __future__ import annotations
-
 import _thread
 import contextlib
 import copyreg

@@ -1,7 +1,5 @@
 """Validate the arguments that all jobs take. Importing this module does not import the engine."""
 
-from __future__ import annotations
-
 import math
 import re
 from concurrent.futures import Executor

@@ -44,8 +44,6 @@ The progress file of a load or an export has JSON lines: the data of `job/NAME` 
 each change of a part. A file without `format` has the same form, and one with another number is refused.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

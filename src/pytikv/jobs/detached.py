@@ -1,7 +1,5 @@
 """Run a job's cleanup independently of its call, which may have passed its deadline or been cancelled."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Awaitable, Callable
 from typing import Final

@@ -4,8 +4,6 @@ Each *lane* is a coroutine that runs one slice at a time. After an error, the ru
 so that no commit is interrupted.
 """
 
-from __future__ import annotations
-
 import contextlib
 import heapq
 from collections import Counter

@@ -1,7 +1,5 @@
 """Run a job: open its ledger, run all its parts, and finish it."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from collections.abc import Awaitable, Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The errors of jobs."""
 
-from __future__ import annotations
-
 from pytikv.errors import TikvError
 
 

@@ -7,8 +7,6 @@ which the steps check too.
 A check allows commits for `LEASE_S`, as measured by PD's timestamps, so a suspended worker cannot commit later.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
 

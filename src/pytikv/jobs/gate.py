@@ -8,8 +8,6 @@ sets `may_stall`, so that the requests it shares with other threads are sent in 
 No wait here needs a deadline of its own: it ends with the requests of another lane, which have one.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator, Callable
 

@@ -1,7 +1,5 @@
 """The interface for saving a job's progress, with the ledgers in memory and in a file. See also `stored`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from pathlib import Path

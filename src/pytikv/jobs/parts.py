@@ -1,7 +1,5 @@
 """The parts of a job and its record, as data and as JSON. No I/O."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple

@@ -5,8 +5,6 @@ assumed to use other processes. Those get the work function as a pickle, and ope
 of the caller's clients; see `worker`.
 """
 
-from __future__ import annotations
-
 import concurrent.futures
 import contextlib
 import functools

@@ -16,8 +16,6 @@ imported. Installed packages are compared only if the job's own functions or cla
 the job computes is not compared.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import importlib

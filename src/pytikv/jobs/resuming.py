@@ -3,8 +3,6 @@
 Saved positions are valid only for the same generation of the table, the same input options and the same job identity.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import NamedTuple
 

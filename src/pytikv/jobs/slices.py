@@ -1,7 +1,5 @@
 """Time slices: the part that a job's work function gets, and how long it may work on that part."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, NamedTuple

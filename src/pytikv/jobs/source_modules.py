@@ -1,7 +1,5 @@
 """Modules that are loaded by path, such as migrations. Workers cannot import them, so a job sends their source."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import sys

@@ -4,8 +4,6 @@ The splits are at region boundaries, because regions have about the same size. I
 workers, the data is small enough to scan its keys, and the parts are split into pieces with equal numbers of keys.
 """
 
-from __future__ import annotations
-
 import bisect
 import functools
 import operator

@@ -1,7 +1,5 @@
 """The progress of a stored job, as `pytikv jobs ls` shows it. No I/O."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pytikv.jobs.parts import JobPart, Label, Record, totals, units_left

@@ -4,8 +4,6 @@ A finished job leaves no keys. A cancelled job keeps its record, without parts, 
 from a job that another caller has finished. `checkpoints` specifies the keys, and `stored_kinds` has the variants.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import logging

@@ -1,7 +1,5 @@
 """Variants of `StoreLedger`: for jobs with `once=True`, and for unnamed jobs that last for a single call."""
 
-from __future__ import annotations
-
 import functools
 from typing import Final
 

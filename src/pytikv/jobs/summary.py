@@ -1,7 +1,5 @@
 """Show a job in `pytikv jobs ls` although it saves its positions outside the database."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Awaitable, Callable
 

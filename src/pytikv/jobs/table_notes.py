@@ -3,8 +3,6 @@
 A note outlives its table. Backups and scans leave it out.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple

@@ -12,8 +12,6 @@ The first task of a job uses only `try_parcel`, `Sealed` and `ModuleSource`. Kee
 worker with another version of pytikv gets far enough to report the mismatch.
 """
 
-from __future__ import annotations
-
 import contextlib
 import contextvars
 import functools

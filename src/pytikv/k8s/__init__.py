@@ -9,8 +9,6 @@
 To read and write data, connect clients to ``k8s://shop/orders``.
 """
 
-from __future__ import annotations
-
 try:
     from pytikv.k8s.blocking import OperatorClient, Resources
     from pytikv.k8s.cache import Change

@@ -3,8 +3,6 @@
 #   OperatorClient from k8s/client.py:AsyncOperatorClient
 """The blocking clients. They run the coroutines of the asyncio clients in the calling thread (`transport.drive`)."""
 
-from __future__ import annotations
-
 import builtins
 import os
 from collections.abc import AsyncGenerator, Callable, Iterator, Mapping, Sequence

@@ -3,8 +3,6 @@
 Objects are decoded on every read, so that thousands of them need little memory. Thread-safe.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, NamedTuple

@@ -5,8 +5,6 @@ The API server accepts objects that break these rules. The operator then only lo
 pkg/apis/pingcap/v1alpha1/validation (v1) and pkg/configs (v2).
 """
 
-from __future__ import annotations
-
 import ipaddress
 import json
 import re

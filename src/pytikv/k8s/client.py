@@ -1,7 +1,5 @@
 """`AsyncOperatorClient` manages clusters run by TiDB Operator. The blocking client is in `k8s.blocking`."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

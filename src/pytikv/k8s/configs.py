@@ -3,8 +3,6 @@
 Operator v1 also accepts configurations as objects, but drops the settings that it does not know.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterator, Mapping
 from typing import Any, Final

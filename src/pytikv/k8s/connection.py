@@ -1,7 +1,5 @@
 """The settings of an HTTP client for the Kubernetes API: TLS, proxy and credentials."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import datetime

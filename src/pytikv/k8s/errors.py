@@ -5,8 +5,6 @@ with the kubeconfig, a missing custom resource definition and a missing secret r
 raises `ConnectionFailed`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -5,8 +5,6 @@ A class with these attributes is a `View`. The attribute `storage_class_name` st
 checks. Setting None removes the field.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, MutableMapping
 from typing import Any, Self, get_origin, overload
 

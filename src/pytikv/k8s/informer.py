@@ -5,8 +5,6 @@ server no longer has the changes since then (410), or was restored to an earlier
 everything again and reports only the differences. The informer retries after increasing pauses, and never polls.
 """
 
-from __future__ import annotations
-
 import abc
 import asyncio
 import builtins

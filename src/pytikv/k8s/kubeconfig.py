@@ -5,8 +5,6 @@ caller names a context), and ``~/.kube/config``. As in kubectl, the first file t
 files that do not exist are skipped.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import logging

@@ -5,8 +5,6 @@ which may be in another Kubernetes cluster. With `port_forward` all connections 
 (`k8s.port_forward`). Certificates are still verified for the names inside Kubernetes.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import dataclasses

@@ -1,7 +1,5 @@
 """The operations on a cluster, and how each version of TiDB Operator gets them."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import re

@@ -1,7 +1,5 @@
 """Checks and completes the options of a cluster, so that TiKV can start and take writes with them."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import re

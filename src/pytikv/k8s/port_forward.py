@@ -12,8 +12,6 @@ Source of the protocol: kubelet pkg/cri/streaming/portforward/websocket.go (``v4
 with a channel number, 0 for data and 1 for errors. The first message of a channel contains the port.
 """
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import contextlib

@@ -4,8 +4,6 @@ class Deployment(Resource, api_version="apps/v1"):
     "A set of equal pods."
 """
 
-from __future__ import annotations
-
 from typing import Any, ClassVar, Self
 
 from pytikv.k8s.fields import Field, Many, Part, View

@@ -4,8 +4,6 @@ Writes are merge patches or server-side apply, so fields that this library does 
 refuses fields that it does not know, instead of dropping them (`fieldValidation=Strict`).
 """
 
-from __future__ import annotations
-
 import builtins
 import contextlib
 import json

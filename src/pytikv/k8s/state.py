@@ -10,8 +10,6 @@ only sets `synced` to false. They count only as far as pods are ready. Operator 
 paused.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterator, Sequence
 

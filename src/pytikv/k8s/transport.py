@@ -11,8 +11,6 @@ Errors: `k8s.errors`, ConnectionFailed, DeadlineExceeded. If the response to a w
 UNDETERMINED.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 import time

@@ -3,8 +3,6 @@
 All other fields are in `raw`, with the names from the operator's API reference.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from pytikv.k8s.fields import Config, Field, Many, Named, Part, View

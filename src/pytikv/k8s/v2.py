@@ -1,7 +1,5 @@
 """Resources of TiDB Operator v2, group ``core.pingcap.com``: a `Cluster`, and a group for each kind of component."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from pytikv.k8s.fields import Config, Field, Many, Part, View

@@ -1,7 +1,5 @@
 """Reads YAML and JSON files as kubectl does, within the limits of `settings.documents`."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

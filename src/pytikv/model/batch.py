@@ -9,8 +9,6 @@
 A batch is not one transaction: readers may see some records before others. To write all or nothing, use a transaction.
 """
 
-from __future__ import annotations
-
 from collections.abc import Coroutine, Mapping, Sequence
 from typing import Any, Final, overload
 

@@ -41,8 +41,6 @@ each index, into n parts of about equal size, so that all stores have work from 
 no regions to split.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import os

@@ -1,7 +1,5 @@
 """Errors of tables. Messages name table, field and value. Long values are cut, and `redact_keys` hides them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -19,8 +19,6 @@ its column in Parquet.
 Standard output (``-``) is written row by row and cannot be resumed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Coroutine, Mapping
 from concurrent.futures import Executor
 from pathlib import Path

@@ -1,8 +1,6 @@
 # `make generate` writes the blocking overloads in this file, each from the asyncio overload below it.
 """`Grouped`: a query whose rows are divided into groups, made by `Select.group_by`."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Coroutine, Sequence
 from typing import Any, overload

@@ -2,8 +2,6 @@
 
 # ruff: noqa: SLF001 (it reads the parts of the queries that it connects)
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, NoReturn
 

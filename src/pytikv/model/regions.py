@@ -12,8 +12,6 @@ A part is small and can be pickled. It can be read until garbage collection pass
 An embedded store has no regions, so there is one part per shard.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence

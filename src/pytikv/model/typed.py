@@ -9,8 +9,6 @@ in their repositories, so the names and type parameters here must stay.
 # mypy: disable-error-code="override, no-overload-impl, empty-body, assignment"
 # pyright: reportIncompatibleMethodOverride=false, reportNoOverloadImplementation=false
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from typing import Any, Generic, TypeVar, overload
 

@@ -20,8 +20,6 @@ Phases of a transaction and hedges only mark progress and get no time.
 This module uses no clock and no I/O. It takes n log n steps for n calls, and n^2 for the n steps of a call.
 """
 
-from __future__ import annotations
-
 import bisect
 import enum
 import itertools

@@ -1,7 +1,5 @@
 """A limit on the different names that a sink keeps figures for, such as those of tables and of ranges."""
 
-from __future__ import annotations
-
 
 class FewNames:
     """Admits the first `most` names. Threads that race may each add one more."""

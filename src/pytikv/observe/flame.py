@@ -6,8 +6,6 @@ is one file with an SVG and tables, without scripts or external files.
 Bars shorter than `MIN_SHARE` of the whole are combined into "other".
 """
 
-from __future__ import annotations
-
 import dataclasses
 import html
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The followers (`backup --follow`, `copy --follow`) that run in this process, for the metrics."""
 
-from __future__ import annotations
-
 from typing import Final, Protocol
 
 

@@ -1,7 +1,5 @@
 """The table and the index that a key belongs to, and what else the client must know about tables. No I/O."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final

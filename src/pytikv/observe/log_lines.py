@@ -22,8 +22,6 @@ A line is always valid ASCII JSON of at most `MAX_LINE` bytes: texts are cut to 
 their beginning, and if the line is still too long, the extras are dropped. Nothing here raises.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import math

@@ -14,8 +14,6 @@ they give up is a warning.
 Each line has the trace id and the tenant of its call, or of the surrounding `pytikv.context` or OpenTelemetry span.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import sys

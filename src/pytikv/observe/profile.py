@@ -17,8 +17,6 @@ running then count with the time up to that point. At most `telemetry.MAX_STEPS`
 others is the client's. The report names the first `MAX_TURNS` keys and ranges at which transactions have waited.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import defaultdict

@@ -10,8 +10,6 @@ A filter on the library's loggers applies this to all handlers. It sees only the
 error, a key or a `Quoting` text as an argument, and never format it into the message.
 """
 
-from __future__ import annotations
-
 import codecs
 import logging
 import re

@@ -4,8 +4,6 @@ Numbers are seconds unless a name says otherwise. `str(report)` returns the tabl
 rich's style. A report does not change after its block has ended, so reading needs no lock.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import os
 import sys

@@ -11,8 +11,6 @@ Sources: kvproto kvrpcpb.proto (ExecDetailsV2, TimeDetailV2, WriteDetail); tikv 
 util/execdetails.go.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 

@@ -23,8 +23,6 @@ named ``tikv.*``. Keys, values and tokens never become attributes; an error's te
 Limits: `MAX_LISTED` regions or stores, `MAX_TEXT` characters in a text.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import lru_cache
 from typing import Any, Final

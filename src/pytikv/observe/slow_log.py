@@ -20,8 +20,6 @@ Limits: `MAX_PER_SECOND` lines per second and process, `MAX_CAUSES` causes and `
 longest, with the rest as "other").
 """
 
-from __future__ import annotations
-
 import copy
 import logging
 from collections import Counter, defaultdict

@@ -5,8 +5,6 @@ module does not depend on the client. Thread-safe, without locks: the figures of
 apart.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple

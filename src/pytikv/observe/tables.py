@@ -11,8 +11,6 @@ Like a scan, `query` has a record for each page. The facts of a record:
     is_end                    of a page of `query`: no rows follow
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from pytikv.observe.telemetry import CallRecord

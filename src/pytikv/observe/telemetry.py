@@ -23,8 +23,6 @@ A record keeps up to `MAX_STEPS` steps; `steps_dropped` counts the others, which
 of the runtime's `now()`; `Telemetry.wall_time` converts them to Unix seconds.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Coroutine, Sequence
 from contextvars import ContextVar

@@ -1,7 +1,5 @@
 """Text tables: columns as wide as their cells, cut at the right margin."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

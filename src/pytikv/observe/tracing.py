@@ -27,8 +27,6 @@ on after a call, such as committing secondary keys, has child spans that start a
 `enable` applies to all clients of the process, including existing clients.
 """
 
-from __future__ import annotations
-
 from contextvars import ContextVar, Token
 from typing import Any, Final
 

@@ -8,8 +8,6 @@ A runtime belongs to the loop that first uses it. Connecting, listening or spawn
 InvalidArgument. `run_blocking` uses up to `_BLOCKING_THREADS` threads, started when needed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars

@@ -4,8 +4,6 @@ freezegun makes that clock jump, which fires all timers early, and then stops it
 the time instead. The thread ends with its last timer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

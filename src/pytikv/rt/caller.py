@@ -21,8 +21,6 @@ Then the callbacks of `at_call_end` run, and the housekeeper takes over the conn
   receive (see `rt.sockets`), so that other greenlets can run.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import importlib

@@ -8,8 +8,6 @@ Code that sets a deadline outside a runtime, as `with pytikv.deadline(0.05):` do
 variable: `monotonic`, or the virtual time of a simulation.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable

@@ -5,8 +5,6 @@ a thread may still use a database that the exit closes. So such calls go through
 running calls before it exits, and a thread that starts another call then ends silently.
 """
 
-from __future__ import annotations
-
 import atexit
 import threading
 import time

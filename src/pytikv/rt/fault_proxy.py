@@ -14,8 +14,6 @@ After `heal`, stalled data is forwarded unless its sender has reset the connecti
 can be called from any thread and return when the fault is active.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

@@ -10,8 +10,6 @@ The actions run in the order of their objects, oldest first, after the locks wer
 `client.inherited` connects blocking clients again.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 

@@ -8,8 +8,6 @@ this process can stop them in order.
 Windows has neither that shell nor SIGTERM. There each server waits for the end of such a pipe itself, and then stops.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

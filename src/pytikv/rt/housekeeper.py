@@ -13,8 +13,6 @@ due, and ends with its runtime.
 Do not hold a lock that a protocol's callbacks take while you attach its transport: `attach` may wait for them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import operator

@@ -17,8 +17,6 @@ Rules:
   connections are shared, and both methods do nothing.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Coroutine, Generator
 from typing import Any, Final, Protocol

@@ -1,7 +1,5 @@
 """Waits for other threads that Ctrl-C interrupts. On Windows, it interrupts none of the waits of `threading`."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import math
 from collections.abc import Callable, Collection

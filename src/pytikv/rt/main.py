@@ -4,8 +4,6 @@ The first SIGINT or SIGTERM asks the program to stop; a second signal cancels th
 counts too. Uses uvloop if it is installed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -11,8 +11,6 @@ All addresses of a name are tried in the resolver's order. Each gets an equal sh
 dead address does not use up the deadline.
 """
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections.abc import Callable, Coroutine

@@ -1,7 +1,5 @@
 """Starting pytikv's command line in a new process, and knowing whether this process runs it."""
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -11,8 +11,6 @@ A loop may therefore be woken by a late `post` to the previous user of its descr
 *before* it checks the inbox for the last time, so no wake-up is lost.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import socket

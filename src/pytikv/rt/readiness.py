@@ -1,7 +1,5 @@
 """Waiting until sockets are ready, and waking a thread that waits: `poll` on POSIX, `select` on Windows."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

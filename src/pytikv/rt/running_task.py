@@ -1,7 +1,5 @@
 """Finds the running asyncio task without importing asyncio, which a blocking program should not have to load."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

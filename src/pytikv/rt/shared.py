@@ -21,8 +21,6 @@ of the loop, and often submit again at once. So after such a batch, the next lea
 turn. Otherwise the first task would flush alone, and all others would wait for two flushes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Coroutine, Hashable
 from contextvars import ContextVar
 from functools import partial

@@ -16,8 +16,6 @@ A transport belongs to the loop in `owner`. Without an owner, nobody reads the t
 `connection_lost` is called once, from the loop.
 """
 
-from __future__ import annotations
-
 import _socket
 import contextlib
 import logging

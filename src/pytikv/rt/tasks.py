@@ -13,8 +13,6 @@ Rules, tested for every runtime:
 Use everything here only in the loop's thread. Cancelled timers are removed when they fill more than half of the heap.
 """
 
-from __future__ import annotations
-
 import heapq
 import logging
 from collections import deque

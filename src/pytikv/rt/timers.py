@@ -4,8 +4,6 @@ A timer for each call would cost as much as the call itself. Instead, the owner 
 set to the earliest deadline. When the timer fires, the owner checks its deadlines and returns the next.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

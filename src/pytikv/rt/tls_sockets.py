@@ -1,7 +1,5 @@
 """The encrypted form of the transports of `rt.sockets`. It is a module of its own, because `ssl` is slow to import."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 

@@ -4,8 +4,6 @@ An exception references the frames that it has passed, and these reference their
 leads back to the exception, all of them, with pages and values, stay in memory until the cycle collector runs.
 """
 
-from __future__ import annotations
-
 import copy
 
 

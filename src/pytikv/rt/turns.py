@@ -1,7 +1,5 @@
 """Lets the calls of one process that write the same key run one after another, so that they do not conflict."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from pytikv._support.interrupts import ignore_timeout

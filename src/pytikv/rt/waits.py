@@ -8,8 +8,6 @@ Rules, tested for every runtime:
   stays `Cancelled`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any

@@ -4,8 +4,6 @@ These are the servers of `pytikv pd-server` and `pytikv tikv-server`, with the f
 libraries of the command line, each process needs 14 MB less.
 """
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Mapping
 from typing import Final

@@ -5,8 +5,6 @@ every ten minutes. Both work in steps, outside the event loop. A failed step end
 from the beginning.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import Final
 

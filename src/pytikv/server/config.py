@@ -4,8 +4,6 @@ Sources of the defaults: the ports of PD and TiKV; TiKV's region sizes (componen
 256 MiB since TiKV 8.4, 10 000 keys per MiB).
 """
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Final
 

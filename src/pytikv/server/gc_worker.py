@@ -10,8 +10,6 @@ round does the part before. A failed step ends the round, and the next call star
 Source: TiKV src/server/gc_worker/gc_manager.rs.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import Final
 

@@ -5,8 +5,6 @@ status changes only when the server stops, which ends the call. A client that ha
 listen. Source: grpc/grpc-proto grpc/health/v1/health.proto.
 """
 
-from __future__ import annotations
-
 from pytikv.proto import health_pb2 as health
 from pytikv.server.requests import decode
 from pytikv.wire.errors import RpcError, Status

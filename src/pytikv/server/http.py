@@ -15,8 +15,6 @@ between requests.
 without TLS is disconnected, and everything else is HTTP/1. With TLS, ALPN decides. Sources: RFC 9112, RFC 9113 3.4.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import logging

@@ -1,7 +1,5 @@
 """Runs a server as a command until SIGINT or SIGTERM."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import sys

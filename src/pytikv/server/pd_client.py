@@ -4,8 +4,6 @@ It uses one connection to one of the endpoints. After a failure, the next call c
 has a deadline and is tried twice. Source: TiKV components/pd_client.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final

@@ -7,8 +7,6 @@ Start: check the configuration, open the engine (which locks the directory), lis
 continue above all earlier timestamps.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import logging
 

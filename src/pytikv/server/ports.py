@@ -5,8 +5,6 @@ addresses internally first. `close` accepts no new connections: gRPC connections
 and all are aborted at the deadline. At most `MAX_CONNECTIONS` are open; further connections are closed at once.
 """
 
-from __future__ import annotations
-
 import errno
 import ipaddress
 from collections.abc import Callable

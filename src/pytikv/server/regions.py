@@ -19,8 +19,6 @@ Sources: TiKV components/raftstore/src: store/{util,peer,fsm/peer,fsm/apply,work
 coprocessor/split_observer.rs.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 from bisect import bisect_left, bisect_right

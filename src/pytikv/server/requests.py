@@ -4,8 +4,6 @@ As in TiKV, a malformed request is INTERNAL, and another cluster's id INVALID_AR
 was executed. Source: TiKV src/server/service/kv.rs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from google.protobuf.message import DecodeError, Message

@@ -9,8 +9,6 @@ with PD, then serve. Stop: accept no new connections, let running requests finis
 background work, flush and close the engine. With `sync`, a kill at any moment loses no acknowledged write.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import Final
 

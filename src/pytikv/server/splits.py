@@ -7,8 +7,6 @@ encoded key with different timestamps, even if they are raw.
 Source: TiKV components/raftstore/src/coprocessor/split_check.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import heapq

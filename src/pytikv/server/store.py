@@ -7,8 +7,6 @@ repeated after a crash in between). The store reports its regions to PD at every
 Source: TiKV components/server node.rs (bootstrap).
 """
 
-from __future__ import annotations
-
 import copy
 import dataclasses
 import functools

@@ -5,8 +5,6 @@ TiKV's other options are accepted without effect and named in the log, so that a
 TiKV cmd/tikv-server, src/config/mod.rs; `raft-store` was the name of `raftstore` before TiKV 2.0.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 from collections.abc import Iterator, Mapping

@@ -8,8 +8,6 @@ Reading the engine takes some hundred microseconds and no lock of the hot path. 
 src/storage/metrics.rs, components/engine_rocks/src/rocks_metrics.rs, components/pd_client/src/metrics.rs.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterator, Mapping

@@ -4,8 +4,6 @@ The store's port serves gRPC, its status port HTTP/1.1. Connections that arrive 
 once. A server is used by one event loop, and only once.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final

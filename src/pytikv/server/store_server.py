@@ -8,8 +8,6 @@ A store belongs to one cluster and has one id. Both are stored in its directory.
 cluster is an error, and so are another API version than that of the cluster, and a cluster with real TiKV stores.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from collections.abc import Callable

@@ -5,8 +5,6 @@ error, so that typing mistakes are noticed. Many options have no effect here; `w
 sizes have the format of the real servers.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping

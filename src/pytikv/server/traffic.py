@@ -6,8 +6,6 @@ are reported. TiKV reports every 60 s by default; this store reports more often,
 Source: TiKV components/raftstore/src/store/worker/pd.rs.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 REPORT_S: Final = 2

@@ -4,8 +4,6 @@ A key is ``host:port``, ``host`` or ``*``, and the most specific key wins. A val
 the port. An address is mapped once; the result is not looked up again.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from pytikv.codec.address import join_address

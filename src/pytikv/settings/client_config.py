@@ -11,8 +11,6 @@ unknown option suggests similar options. In the environment, unknown names are o
 an option, because other programs may use the prefix. Messages never repeat a value that may be secret.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import os

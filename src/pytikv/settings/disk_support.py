@@ -1,7 +1,5 @@
 """Whether this Python can open stores on disk, which need the package rocksdict."""
 
-from __future__ import annotations
-
 import importlib
 import sys
 from typing import Final

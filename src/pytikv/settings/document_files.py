@@ -1,7 +1,5 @@
 """Reads a configuration file, and stops at the size limit of `documents`."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -5,8 +5,6 @@ its nesting, or the memory by YAML aliases or dotted TOML keys. The limits are c
 the parsers themselves are what would run out.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import re
 import tomllib

@@ -5,8 +5,6 @@ The meaning is the first sentence of the string below the option's field. Python
 it is read from the source file, if that file is installed.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import re
 from collections.abc import Mapping

@@ -8,8 +8,6 @@ check itself in `__post_init__`, and raise ConfigError or ValueError.
 Messages repeat a wrong value only if it is short and the option's name does not look secret.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import re
 from collections.abc import Callable, Iterable, Mapping

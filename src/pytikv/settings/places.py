@@ -9,8 +9,6 @@ Fields in text are `?breaker.window_s=5` in the URL and ``PYTIKV_BREAKER__WINDOW
 TLS (`ca`, `cert`, `key`) also have short names. `-` and `_` are equivalent in names.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import os
 import re

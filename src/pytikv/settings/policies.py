@@ -13,8 +13,6 @@ Each is an option of `connect`, a table in the TOML file, and a switch or a numb
 name and the allowed values.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Mapping
 from dataclasses import field

@@ -7,8 +7,6 @@ on `strict`. `make generate` lists the hazards in the configuration reference.
 A table is declared without a client, so a hazard of a declaration is reported when a client first uses the table.
 """
 
-from __future__ import annotations
-
 import enum
 import warnings
 

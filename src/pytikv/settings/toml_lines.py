@@ -7,8 +7,6 @@ The whole text must be valid TOML. Keys inside an inline table get the first lin
 (`[[x]]`) get the line of their first occurrence.
 """
 
-from __future__ import annotations
-
 import itertools
 import tomllib
 from collections.abc import Iterator, Mapping

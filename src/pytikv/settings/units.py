@@ -1,7 +1,5 @@
 """Durations as people write them, and sizes as people read them. Options and commands share these forms."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

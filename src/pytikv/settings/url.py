@@ -11,8 +11,6 @@ between an endpoint's first colon and its end or an ``@``, and parameters with s
 text of a target.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import re
 import urllib.parse

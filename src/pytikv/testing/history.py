@@ -15,8 +15,6 @@ methods are thread-safe. A process (a number) may have only one running operatio
 modelled, so do not record keys with a TTL.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 import itertools

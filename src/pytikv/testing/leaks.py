@@ -5,8 +5,6 @@ only closed by the garbage collector counts as a leak. Tasks are found by asynci
 but it is pending", "Task exception was never retrieved"). Sockets are counted through /proc, so only on Linux.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

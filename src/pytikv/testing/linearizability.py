@@ -17,8 +17,6 @@ The problem is NP-complete, so the number of steps is limited. If they are used 
 limit counts steps and not seconds, so that the result is the same on every machine.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Random numbers that are independent by name: one more draw in one place does not change the others."""
 
-from __future__ import annotations
-
 import random
 
 

@@ -17,8 +17,6 @@ requires that the code takes time and random numbers from the runtime and never 
 when the given virtual time is over. Errors from `run` have a note with the seed.
 """
 
-from __future__ import annotations
-
 import hashlib
 import heapq
 import importlib

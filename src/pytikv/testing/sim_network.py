@@ -13,8 +13,6 @@ connections. Faults:
 Memory is not bounded, except by the high-water mark that `write` reports.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import socket

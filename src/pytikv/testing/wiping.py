@@ -1,7 +1,5 @@
 """Empties a store between tests."""
 
-from __future__ import annotations
-
 import pytikv
 from pytikv.client.connections.rpcs import KV_DELETE_RANGE
 from pytikv.client.handover import connect_for_admin

@@ -14,8 +14,6 @@ Invariants: a future is in `pending` until its command gets a response, fails or
 forgotten before `flush` is never sent; everything in `queued` was not sent.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Final

@@ -10,8 +10,6 @@ the stream, and UNIMPLEMENTED before any message.
 Source: grpc, doc/PROTOCOL-HTTP2.md (Responses, Errors).
 """
 
-from __future__ import annotations
-
 import struct
 from collections import deque
 from typing import Final, Protocol

@@ -10,8 +10,6 @@ All errors are RpcError or subclasses of it. Limits: `ChannelConfig`.
 Source: grpc, doc/PROTOCOL-HTTP2.md; client-go config/client.go (keepalive, batch sizes).
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

@@ -16,8 +16,6 @@ response. A write to that connection would have an unknown outcome. So call `cat
 Nothing waits for the peer's acknowledgement of our SETTINGS, and only `waits_for_settings` for its own.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from typing import Final

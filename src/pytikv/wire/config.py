@@ -1,7 +1,5 @@
 """Options and limits of the connections of clients and servers."""
 
-from __future__ import annotations
-
 import dataclasses
 import math
 from collections.abc import Callable

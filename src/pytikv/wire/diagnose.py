@@ -1,7 +1,5 @@
 """Explain failed connections: which protocol a peer speaks instead of HTTP/2, judged by its first bytes."""
 
-from __future__ import annotations
-
 from pytikv.wire.errors import ConnectFailed
 
 _METHODS = (b"GET ", b"HEAD ", b"POST ", b"PUT ", b"DELETE ", b"OPTIONS ", b"PATCH ", b"CONNECT ", b"TRACE ")

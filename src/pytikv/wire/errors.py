@@ -5,8 +5,6 @@ or if the server proved that it did not act on the request (REFUSED_STREAM, GOAW
 UNIMPLEMENTED).
 """
 
-from __future__ import annotations
-
 import enum
 
 

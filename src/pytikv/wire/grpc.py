@@ -7,8 +7,6 @@ against the limit before it buffers anything, and applies the same limit to deco
 Source: grpc, doc/PROTOCOL-HTTP2.md, doc/http-grpc-status-mapping.md, doc/compression.md.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 import zlib

@@ -13,8 +13,6 @@ Only large transfers are recorded, and the records are read only when a deadline
 Limit: a link that carries less than `frames.PROBE_BYTES` before the deadline shows no progress in sending.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from itertools import takewhile
 from typing import Final, NamedTuple

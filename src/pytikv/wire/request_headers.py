@@ -1,7 +1,5 @@
 """Encodes the headers of gRPC requests. Those of a path are encoded once; metadata is encoded for each call."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable, Iterable
 from typing import Final

@@ -20,8 +20,6 @@ handler raises anything but RpcError, the client gets INTERNAL without the excep
 Source: grpc, doc/PROTOCOL-HTTP2.md.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """The routes of a server, the unary and streaming calls that run their handlers, and requests that are not gRPC."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import logging

@@ -6,8 +6,6 @@ names the store in a header.
 Source: TiKV src/server/proxy.rs.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 FORWARDED_HOST: Final = b"tikv-forwarded-host"

@@ -1,7 +1,5 @@
 """Write plain values in the notations of `docs/reference/files.md`, for loads and for the commands."""
 
-from __future__ import annotations
-
 import base64
 import json
 import math

@@ -1,7 +1,5 @@
 """Conditions, indexes and checks: their source, their meaning in plain Python, and how they are drawn."""
 
-from __future__ import annotations
-
 import dataclasses
 import operator
 import re

@@ -4,8 +4,6 @@ Types have protobuf's names, because it makes the finest distinctions. A value i
 `Timestamp` a datetime, a wrapper its scalar, and a nested record a dict with all its fields.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import math
 import random

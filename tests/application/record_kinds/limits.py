@@ -1,7 +1,5 @@
 """The variants of a table, and the documented limits that apply to each."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import re

@@ -1,7 +1,5 @@
 """The source code that declares the logical table for one variant."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from tests.application.record_kinds.fields import COLORS, Type, message_name

@@ -1,7 +1,5 @@
 """Convert what pytikv returns to the plain values of the reference model, and compare the two strictly."""
 
-from __future__ import annotations
-
 import base64
 import enum
 import functools

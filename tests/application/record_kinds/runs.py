@@ -1,7 +1,5 @@
 """The kind `records` of `make sim`: run a seed's steps on all variants, and report each difference as a program."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools

@@ -4,8 +4,6 @@ In their source, `t` is the table, with or without its class, and `c` has its co
 The other names come from `prelude`.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import math

@@ -1,7 +1,5 @@
 """Calls, and the answers that are more than one value."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Tables in dicts, with the rules of writes: unique values, checks, references, revisions and expiry."""
 
-from __future__ import annotations
-
 import datetime
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any

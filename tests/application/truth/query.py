@@ -1,7 +1,5 @@
 """A query as a filter, a sort and a slice of a list."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Iterable
 from typing import Any

@@ -1,7 +1,5 @@
 """Replay the commits of a history in the order of their timestamps, and compare every answer with the truth."""
 
-from __future__ import annotations
-
 import bisect
 import dataclasses
 import itertools

@@ -1,7 +1,5 @@
 """The rules that bind a write. A migration adds or removes a rule at some moment of its command."""
 
-from __future__ import annotations
-
 import collections
 import dataclasses
 from collections.abc import Iterator

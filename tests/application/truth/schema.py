@@ -1,7 +1,5 @@
 """The declarations of tables, as plain values. A row is a dict, and "-size" in an order means `Desc("size")`."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 from collections.abc import Iterable, Sequence

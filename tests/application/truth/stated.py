@@ -1,7 +1,5 @@
 """Conditions as trees, for the partial indexes and checks that a seed draws, and for queries that resemble them."""
 
-from __future__ import annotations
-
 import dataclasses
 import operator
 from typing import Any, NamedTuple

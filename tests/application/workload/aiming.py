@@ -1,7 +1,5 @@
 """Prefers the reads that can show a fault. Many drawn queries would find no row."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.application.truth.answers import AnyOrder, Call, Refused

@@ -1,7 +1,5 @@
 """Draws what each release changes. A new kind of change is a method with a weight in `_Changes.make_one`."""
 
-from __future__ import annotations
-
 import copy
 import dataclasses
 import itertools

@@ -1,7 +1,5 @@
 """Few values that lie close together, so that most constants are at or beside the value of a row."""
 
-from __future__ import annotations
-
 import datetime
 import enum
 import functools

@@ -1,7 +1,5 @@
 """Draws conditions. Most are on indexed fields, so that a query has several paths."""
 
-from __future__ import annotations
-
 import dataclasses
 import operator
 import re

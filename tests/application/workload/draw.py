@@ -1,7 +1,5 @@
 """The source of all choices: the features of a seed, and skewed values."""
 
-from __future__ import annotations
-
 import datetime
 import math
 import random

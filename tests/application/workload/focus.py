@@ -1,7 +1,5 @@
 """What the seeds of a kind concentrate on. All kinds share the workload and the truth."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Mapping
 

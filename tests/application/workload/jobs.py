@@ -4,8 +4,6 @@ A job may divide its rows into steps as it likes. So the truth is told which row
 step was allowed to, and computes their values itself.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import math
 import re

@@ -1,7 +1,5 @@
 """Draws the calls of a client that has the store to itself, so that even a job or all pages have one true answer."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools

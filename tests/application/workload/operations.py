@@ -1,7 +1,5 @@
 """What migrations and their operator do to rows, and what must be true of the rows afterwards."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Draws calls on plain keys, which a transaction may use beside its tables."""
 
-from __future__ import annotations
-
 from tests.application.truth.answers import Call
 from tests.application.truth.database import PAIRS, Database
 from tests.application.workload.draw import Draw

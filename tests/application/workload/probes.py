@@ -3,8 +3,6 @@
 In a free query, further conditions, a limit or an ending such as `exists` mostly hide a single wrong row.
 """
 
-from __future__ import annotations
-
 import collections
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Draws queries, and the forms in which they return rows."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from tests.application.truth.query import PERMISSIONS, RECORDS, Query, RowFunction

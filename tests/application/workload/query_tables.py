@@ -1,7 +1,5 @@
 """Makes the tables of a seed tiny, and gives them fields of further types, more indexes, and drawn conditions."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterator
 

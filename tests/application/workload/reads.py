@@ -1,7 +1,5 @@
 """Draws the calls that read. A new kind is a function of a `Draw` and a table, with a weight in `READS`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

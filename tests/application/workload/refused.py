@@ -1,7 +1,5 @@
 """Draws the classes that an automatic schema must refuse, because their change needs a migration."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 The workload and the truth call a field by its id, which never changes and is never reused. Only a `View` has its name.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import re

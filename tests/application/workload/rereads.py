@@ -1,7 +1,5 @@
 """Draws a read, and calls on the rows that it has read. A transaction answers these from what it has kept."""
 
-from __future__ import annotations
-
 from tests.application.truth.answers import Call
 from tests.application.truth.query import RECORDS, Query
 from tests.application.truth.schema import Key, Table

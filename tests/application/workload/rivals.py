@@ -1,7 +1,5 @@
 """Draws the write of another client that a transaction must notice. Most drawn writes would not matter to it."""
 
-from __future__ import annotations
-
 import functools
 import re
 from collections.abc import Callable, Sequence

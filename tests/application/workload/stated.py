@@ -1,7 +1,5 @@
 """Draws the conditions of partial indexes and checks, and conditions that nearly or barely imply them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from tests.application.truth.schema import Table

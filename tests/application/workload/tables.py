@@ -1,7 +1,5 @@
 """Draws up to three related tables, and writes their declarations as source."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterable, Iterator
 from typing import Any

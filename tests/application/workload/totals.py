@@ -1,7 +1,5 @@
 """Draws counts, aggregates, groups and distinct values."""
 
-from __future__ import annotations
-
 import collections
 import datetime
 import math

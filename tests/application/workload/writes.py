@@ -1,7 +1,5 @@
 """Draws the calls that write or lock. A new kind is a function of a `Draw` and a table, with a weight in `WRITES`."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import itertools

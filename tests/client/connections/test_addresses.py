@@ -1,7 +1,5 @@
 """Clients and tools reach a cluster that advertises names which this machine does not know."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """The backoff table and the waits of a call, in virtual time."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv.client.connections import backoff

@@ -1,7 +1,5 @@
 """The connection pool: shared and leased channels, limits, idle connections, and addresses that do not respond."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import socket

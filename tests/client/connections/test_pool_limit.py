@@ -1,7 +1,5 @@
 """At `max_connections`, calls queue. No call keeps a connection from others while it waits for something else."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

@@ -1,7 +1,5 @@
 """Callers that share a request do not share the mistakes of the caller that sent it."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A call does not write to a connection that the server closed while the client's event loop was not running."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

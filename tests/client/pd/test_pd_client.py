@@ -1,7 +1,5 @@
 """PdClient with fake PDs on sockets, on asyncio and in the calling thread: members, failover, look-ups, errors."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 

@@ -1,7 +1,5 @@
 """With forwarding, requests for PD's leader go through a follower while the leader cannot be reached."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Endpoints, members and leaders, without I/O."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv.client.pd.members import Answer, Members, parse_endpoint, read_answer

@@ -1,7 +1,5 @@
 """Temporary and permanent refusals by PD: which member is asked next, and when the client gives up."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The stream to PD's leader is kept between calls and closed after a while."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pytikv.client.connections.pool import ConnectionPool, PoolSettings

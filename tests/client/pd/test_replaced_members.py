@@ -1,7 +1,5 @@
 """A client follows PD to other machines, also if another cluster takes over the old addresses."""
 
-from __future__ import annotations
-
 import pickle
 
 import pytest

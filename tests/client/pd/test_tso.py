@@ -1,7 +1,5 @@
 """Timestamps: batches, order, and wrong responses from PD."""
 
-from __future__ import annotations
-
 import threading
 
 import pytest

@@ -1,7 +1,5 @@
 """PD's responses that are not valid protobuf raise one of pytikv's errors."""
 
-from __future__ import annotations
-
 from typing import Any, cast
 
 import pytest

@@ -1,7 +1,5 @@
 """With API v1, raw scans and range deletes refuse a range that has transactional data."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Batch writers for raw pairs: when they send, what they retry, and their result."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """Every operation of the raw client on a model cluster whose regions split and move."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

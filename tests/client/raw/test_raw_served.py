@@ -1,7 +1,5 @@
 """Both raw clients with a server on real sockets: splits under load, broken connections, threads, tasks, forks."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import itertools

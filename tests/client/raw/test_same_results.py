@@ -1,7 +1,5 @@
 """The embedded store and a server on the network give the same responses, in every mode."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 

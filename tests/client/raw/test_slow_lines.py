@@ -1,7 +1,5 @@
 """If responses are too large to arrive in time, the client requests smaller responses."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """`increment` and `expire` under contention, with lost responses and with bad input."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

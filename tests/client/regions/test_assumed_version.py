@@ -3,8 +3,6 @@
 Stores with API v2 accept requests of API v1 for keys that begin with `m` or `t`, which they take for TiDB's.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import urllib.parse

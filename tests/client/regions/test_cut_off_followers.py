@@ -1,7 +1,5 @@
 """A store that is cut off from the leaders passes health checks and accepts replica reads, but never completes them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

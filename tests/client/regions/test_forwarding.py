@@ -1,7 +1,5 @@
 """Requests reach a store through another store while the client's own link is cut, in virtual time."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

@@ -1,7 +1,5 @@
 """Every public call of both twins works while the client cannot reach the store that leads all regions."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

@@ -1,7 +1,5 @@
 """Stores that report that they are slow are avoided."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv.client.regions.health_feedback import AVOIDED_S, SLOW_SCORE, take_feedback

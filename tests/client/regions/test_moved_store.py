@@ -1,7 +1,5 @@
 """Clients with an outdated store address, and a server on real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from typing import Any

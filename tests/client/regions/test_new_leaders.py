@@ -1,7 +1,5 @@
 """The machine of a store dies. It refuses no connection, so every attempt to reach it takes long."""
 
-from __future__ import annotations
-
 from collections.abc import Coroutine
 from typing import Any
 

@@ -1,7 +1,5 @@
 """PD's data about a region is outdated for long, as after a change of its leader. The stores know better."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Regions in use are reloaded in the background, in virtual time."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.scenes import RTT_S, play

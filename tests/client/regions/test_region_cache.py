@@ -1,7 +1,5 @@
 """The region cache compared with a simple list, and each of its rules."""
 
-from __future__ import annotations
-
 import random
 import threading
 

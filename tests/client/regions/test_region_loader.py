@@ -1,7 +1,5 @@
 """Loading regions from PD into the cache: gaps, outdated responses, reverse look-ups."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv.client.regions.cache import RegionCache

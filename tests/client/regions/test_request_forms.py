@@ -1,7 +1,5 @@
 """A store gets only the requests that its version has. `tests/support/older_tikv.py` fails a test that breaks this."""
 
-from __future__ import annotations
-
 import logging
 import re
 from typing import Any

@@ -1,7 +1,5 @@
 """Reads leave a slow store and come back, in virtual time."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

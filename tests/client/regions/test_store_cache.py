@@ -1,7 +1,5 @@
 """The store cache: addresses, tombstones, unreachable stores and probes, in virtual time."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv.client.regions.stores import StoreCache

@@ -3,8 +3,6 @@
 The error for another version names the store's version.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The faults and settings in which the fast path is compared with the sender."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytikv

@@ -1,7 +1,5 @@
 """Work that is divided by region: parts at once, repeated divisions, halves and failures."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """A failed handshake with a former leader does not hide the new leader. Times are virtual."""
 
-from __future__ import annotations
-
 import ssl
 
 import pytest

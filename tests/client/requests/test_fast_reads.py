@@ -4,8 +4,6 @@ Each case runs twice in the same simulated world. The runs must send the same re
 the same results, steps for metrics and traces, and state of the stores.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 

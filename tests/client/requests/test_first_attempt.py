@@ -3,8 +3,6 @@
 Each case runs twice in the same simulated world: on the fast path, and with the sender alone.
 """
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

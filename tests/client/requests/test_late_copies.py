@@ -1,7 +1,5 @@
 """A write without a version is not repeated while its first copy may still arrive."""
 
-from __future__ import annotations
-
 import pytest
 
 import pytikv

@@ -1,7 +1,5 @@
 """Every kind of request follows a moved leader, although the old leader passes health checks and never responds."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

@@ -1,7 +1,5 @@
 """With API v1, transactions work across regions that were split at raw keys."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Calls to stores that refuse, fail or do not respond: retries, waits, caches and errors."""
 
-from __future__ import annotations
-
 import dataclasses
 import random
 

@@ -1,7 +1,5 @@
 """`run_by_region` ends, with all parts sent, however often regions change."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

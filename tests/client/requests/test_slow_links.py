@@ -1,7 +1,5 @@
 """`rpc_timeout` counts only the time in which a request makes no progress."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

@@ -1,7 +1,5 @@
 """A store admits a call once: the parts of a call wait for each other, and only other calls are refused."""
 
-from __future__ import annotations
-
 import pytest
 
 import pytikv

@@ -1,7 +1,5 @@
 """Blocking and asyncio clients with all resilience options, and a real server behind a proxy."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

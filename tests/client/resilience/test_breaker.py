@@ -1,7 +1,5 @@
 """The circuit breaker compared with a model that keeps all calls, and late responses after changes of its state."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

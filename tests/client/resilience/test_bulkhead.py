@@ -1,7 +1,5 @@
 """The bulkhead compared with a simple model in virtual time, and tested with real threads."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections import deque

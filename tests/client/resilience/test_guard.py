@@ -1,7 +1,5 @@
 """The guard: which errors count against an address, and the state that it reports."""
 
-from __future__ import annotations
-
 import logging
 import pickle
 import random

@@ -1,7 +1,5 @@
 """Which calls a guard reports to its adaptive limit."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

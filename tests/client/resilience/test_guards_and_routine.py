@@ -1,7 +1,5 @@
 """Guards react to a store's trouble only, and never leave the outcome of a commit open. In simulated time."""
 
-from __future__ import annotations
-
 import collections
 import contextlib
 

@@ -1,7 +1,5 @@
 """A call with more parts than a half-open breaker has probes: the other parts wait for the result of the probes."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv import BreakerPolicy, BulkheadPolicy, CircuitOpen, TikvError

@@ -1,7 +1,5 @@
 """When a read is hedged, and which response is used."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Interceptors around the RPCs of a real client with simulated stores."""
 
-from __future__ import annotations
-
 import pytest
 
 import pytikv

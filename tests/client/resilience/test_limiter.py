@@ -1,7 +1,5 @@
 """The adaptive limit with a model of a server that has some workers and a queue."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

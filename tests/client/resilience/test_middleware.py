@@ -1,7 +1,5 @@
 """Middleware can be added to a running client and removed, and reports its steps."""
 
-from __future__ import annotations
-
 from pytikv.client.connections.middleware import MiddlewarePool
 from pytikv.client.connections.pool import ConnectionPool
 from pytikv.observe import telemetry

@@ -1,7 +1,5 @@
 """A store restarts at another address, like a pod. Calls succeed as soon as PD knows the address."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.overload import LoadRun, errors_of

@@ -1,7 +1,5 @@
 """One of three stores has a fault, followed by a storm of retries: the effect on users, with protection and without."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv.errors import TikvError

@@ -1,7 +1,5 @@
 """PD is slow or silent: calls to known regions continue normally, others end by their deadline, and all recover."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from typing import Any

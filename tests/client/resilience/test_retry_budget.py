@@ -1,7 +1,5 @@
 """The retry budget compared with exact arithmetic."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 
 import pytest

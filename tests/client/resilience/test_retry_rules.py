@@ -1,7 +1,5 @@
 """The effect of a retry policy on waits, in virtual time."""
 
-from __future__ import annotations
-
 import pickle
 import random
 

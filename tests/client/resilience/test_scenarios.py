@@ -1,7 +1,5 @@
 """Breaker, limits and hedging with a real client and failing stores or PD, in virtual time."""
 
-from __future__ import annotations
-
 import pytest
 
 import pytikv

@@ -1,7 +1,5 @@
 """Deadlines shorter than a round trip, and clocks that jump, checked in virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 
 import pytest

@@ -1,7 +1,5 @@
 """Calls share the requests for timestamps. A short deadline must not harm the others, nor hide a silent PD."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Awaitable, Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Nothing waits for something unrelated, and nothing gives up while it could still succeed. In simulated time."""
 
-from __future__ import annotations
-
 import collections
 import contextlib
 

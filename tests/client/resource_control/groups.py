@@ -1,7 +1,5 @@
 """Builds the settings of a resource group."""
 
-from __future__ import annotations
-
 from pytikv.proto import resource_manager_pb2 as rmpb
 
 

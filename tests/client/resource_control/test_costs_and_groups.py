@@ -1,7 +1,5 @@
 """Request units: costs of requests, token buckets, and a group's reports to PD, without clock or network."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

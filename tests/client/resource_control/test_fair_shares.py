@@ -1,7 +1,5 @@
 """Resource groups in virtual time: all clients together stay within the fill rate, even without PD."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

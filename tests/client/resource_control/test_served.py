@@ -1,7 +1,5 @@
 """Resource groups with a PD server: groups are created, requests wait, and consumption is reported."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """The options of transactions that a client can have as defaults, and the transactions to which they apply."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import pytest

@@ -1,7 +1,5 @@
 """`get`, `put` and `delete` of the transaction client."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 

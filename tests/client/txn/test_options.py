@@ -1,7 +1,5 @@
 """Options of transactions and snapshots: what is refused, and the messages."""
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Exports use one snapshot and can be resumed. Other processes can read parts."""
 
-from __future__ import annotations
-
 import csv
 import dataclasses
 import gzip

@@ -1,7 +1,5 @@
 """An export of a reflected table loads back to the same rows, or the export or the load is refused."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import itertools

@@ -1,7 +1,5 @@
 """MongoDB's wrappers are understood at any depth, and objects that only look like them stay."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import json

@@ -1,7 +1,5 @@
 """Files as users and programs save them are loaded into all kinds of classes."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import decimal

@@ -1,7 +1,5 @@
 """Loading data frames, Arrow streams and the Parquet files of other programs."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import decimal

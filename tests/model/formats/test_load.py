@@ -1,7 +1,5 @@
 """Loads records, mappings, CSV and JSON lines. Bad rows are reported, and a load can be resumed after a crash."""
 
-from __future__ import annotations
-
 import dataclasses
 import gzip
 import json

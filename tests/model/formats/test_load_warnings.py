@@ -1,7 +1,5 @@
 """A load or batch that stops raises. One that has skipped bad rows logs a warning."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import pytest

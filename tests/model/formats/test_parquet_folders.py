@@ -1,7 +1,5 @@
 """The names of folders are columns of the Parquet files in them."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import decimal

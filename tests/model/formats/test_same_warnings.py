@@ -1,7 +1,5 @@
 """What the command line says of a load or an export, the Python function logs as a warning."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import json

@@ -1,7 +1,5 @@
 """A column that is spelled otherwise than its field is matched, but only if the load would be refused without that."""
 
-from __future__ import annotations
-
 import csv
 import dataclasses
 import json

@@ -1,7 +1,5 @@
 """Rows never vanish into one cell by mistake, and real texts of several lines cause no alarm."""
 
-from __future__ import annotations
-
 import contextlib
 import csv
 import dataclasses

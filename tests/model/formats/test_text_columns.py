@@ -1,7 +1,5 @@
 """Rows that are converted together, column by column, give the same records as rows that are converted one by one."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import decimal

@@ -1,7 +1,5 @@
 """The accepted forms of numbers, dates and truth values, and how the form of a whole column is found."""
 
-from __future__ import annotations
-
 import datetime
 import random
 from typing import Any

@@ -1,7 +1,5 @@
 """A source with very many columns gets one short message. At this width, a quadratic step would take minutes."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 

@@ -1,7 +1,5 @@
 """A number of a workbook arrives with the digits that the spreadsheet shows, in every format and layout."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import decimal

@@ -1,7 +1,5 @@
 """Loading workbooks: the header rules of CSV, and values as the cells hold them."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import decimal

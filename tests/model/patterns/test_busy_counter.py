@@ -1,7 +1,5 @@
 """A slow transaction can add to a counter that quick ones keep changing. Time is virtual."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytikv

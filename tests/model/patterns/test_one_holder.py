@@ -1,7 +1,5 @@
 """A lease has one holder, which sees the writes of the one before and keeps the lease when it acquires it again."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import random

@@ -1,7 +1,5 @@
 """Single patterns: with both kinds of clients, their errors, and clock skew."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

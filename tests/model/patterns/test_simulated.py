@@ -1,7 +1,5 @@
 """The patterns keep their guarantees under crashes, partitions, lost responses, dead clients and clocks that jump."""
 
-from __future__ import annotations
-
 import dataclasses
 import random
 from typing import Any

@@ -1,7 +1,5 @@
 """Fixtures of the tests of queries: an embedded store, and a separate prefix for each table."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterator
 

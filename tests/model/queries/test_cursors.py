@@ -1,7 +1,5 @@
 """Cursors of pages work only for their own query, detect changes, and are the same in every process."""
 
-from __future__ import annotations
-
 import base64
 import dataclasses
 import datetime

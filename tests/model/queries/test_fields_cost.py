@@ -1,7 +1,5 @@
 """The cost of reading some fields: one step for each value, and no entry is decoded on its own."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 

@@ -1,7 +1,5 @@
 """Lists of values give the rows of a plain list, however their keys and ranges are divided into waves."""
 
-from __future__ import annotations
-
 import dataclasses
 import random
 

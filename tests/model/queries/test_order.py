@@ -1,7 +1,5 @@
 """`order_by`: a query returns the same as filtering and sorting a list, or names the index that it needs."""
 
-from __future__ import annotations
-
 import dataclasses
 import decimal
 import functools

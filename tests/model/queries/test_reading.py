@@ -1,7 +1,5 @@
 """Queries read only what they need, and only when it is needed, with every kind of reader."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

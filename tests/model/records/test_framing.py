@@ -1,7 +1,5 @@
 """Compressed values are read alike, whatever was read before and whatever other threads read."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import dataclasses
 

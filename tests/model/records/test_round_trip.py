@@ -1,7 +1,5 @@
 """A record comes back equal, or `put` refuses it and names the field: for generated classes, codecs and files."""
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 

@@ -1,7 +1,5 @@
 """An update keeps what other releases stored, and a renamed field is shared by the releases before and after."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import typing

@@ -1,7 +1,5 @@
 """Children that share only their parent do not starve each other, or run one by one. Time is virtual."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv.model import Ref, ReferenceViolation, Table

@@ -1,7 +1,5 @@
 """`with_related` and `with_children`, compared with plain Python."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import datetime

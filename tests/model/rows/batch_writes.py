@@ -1,7 +1,5 @@
 """Batches whose items may fail."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

@@ -1,7 +1,5 @@
 """Three related tables for the simulated server of `tests.support.round_trips`, each in a region of its own."""
 
-from __future__ import annotations
-
 import dataclasses
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Compares random operations on a table, in both kinds of transactions, with a dictionary, including index entries."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import itertools

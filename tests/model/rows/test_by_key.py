@@ -1,7 +1,5 @@
 """`by` finds a row by the fields of the key, just as by those of a unique index."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import pytikv

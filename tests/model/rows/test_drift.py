@@ -1,7 +1,5 @@
 """A new release changes indexed values when it reads them. Every write leaves the entries of the stored values."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import itertools

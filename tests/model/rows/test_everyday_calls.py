@@ -1,7 +1,5 @@
 """Calls that are easy to write, and must do what they say or raise."""
 
-from __future__ import annotations
-
 import dataclasses
 from datetime import UTC, datetime
 

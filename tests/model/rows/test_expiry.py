@@ -1,7 +1,5 @@
 """An expired row is invisible, and its key and unique values are free. `test_against_twin` tries random calls."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 

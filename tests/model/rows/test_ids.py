@@ -1,7 +1,5 @@
 """`ids=`: a sequence fills the key, and a record with a new id never replaces a row."""
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import pickle

@@ -1,7 +1,5 @@
 """Rows that another release wrote: upgrades, undeclared indexes, and rows that do not fit the class any more."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import enum

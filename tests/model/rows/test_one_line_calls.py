@@ -1,7 +1,5 @@
 """Calls that are given the client save timestamps, and stay linearizable under faults."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

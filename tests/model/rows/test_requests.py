@@ -1,7 +1,5 @@
 """The number of requests that operations on tables need."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`revision=`: every write raises the field, and a stale record is refused."""
 
-from __future__ import annotations
-
 import dataclasses
 import pickle
 from concurrent.futures import ThreadPoolExecutor

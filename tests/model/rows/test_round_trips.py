@@ -4,8 +4,6 @@ The real client talks to the real server in the simulation. Every message takes 
 takes any, so the length of a call is exactly its number of trips.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 

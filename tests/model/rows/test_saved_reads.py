@@ -1,7 +1,5 @@
 """Writes that save a read give the results that they would give with it."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 

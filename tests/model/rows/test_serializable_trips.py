@@ -1,7 +1,5 @@
 """What the check costs in round trips, and that transactions go on under contention. Both in virtual time."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import pytest

@@ -1,7 +1,5 @@
 """Tasks that share a transaction lose no update, and commit no write of a failed savepoint."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars

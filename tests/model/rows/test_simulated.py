@@ -1,7 +1,5 @@
 """Tables under faults: a unique value is given to one row only, and at the end all rows match their index entries."""
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import random

@@ -1,7 +1,5 @@
 """An insert with the client may let its commit find a taken key, and raises what it raises in a transaction."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import itertools

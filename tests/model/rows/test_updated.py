@@ -1,7 +1,5 @@
 """`updated=`: every write of the program sets the field to PD's time, which never goes back for a row."""
 
-from __future__ import annotations
-
 import dataclasses
 import pickle
 from datetime import UTC, datetime

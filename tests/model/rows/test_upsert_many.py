@@ -1,7 +1,5 @@
 """`upsert_many` updates some rows and inserts the others, as one atomic call."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import pytest

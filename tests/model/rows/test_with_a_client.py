@@ -1,7 +1,5 @@
 """A client in place of a transaction or snapshot."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Taking a page of index entries apart gives the same as decoding each entry."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 from typing import Any

@@ -1,7 +1,5 @@
 """Rows, index entries and catalogs that released versions wrote are read and changed as before."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

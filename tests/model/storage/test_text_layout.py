@@ -1,7 +1,5 @@
 """Keys as plain text: the keys of rows and entries, data of other programs, and ambiguous declarations."""
 
-from __future__ import annotations
-
 import datetime
 import enum
 import json

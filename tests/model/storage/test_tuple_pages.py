@@ -1,7 +1,5 @@
 """Cutting a page of tuples gives the same as encoding each piece on its own."""
 
-from __future__ import annotations
-
 import datetime
 import decimal
 import operator

@@ -1,7 +1,5 @@
 """Writes and reads files with the items of `worked_items.py`."""
 
-from __future__ import annotations
-
 import dataclasses
 import gzip
 import json

@@ -1,7 +1,5 @@
 """Runs loads and exports in small steps, and stops them. A module that imports `small_steps` gets it in all tests."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import contextlib
 

@@ -1,7 +1,5 @@
 """Batch writers for records: when they write, what they refuse, and their result. Reads from many tables."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

@@ -1,7 +1,5 @@
 """The result of a batch writer is correct in spite of crashes, partitions, lost responses and wrong clocks."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import random

@@ -1,7 +1,5 @@
 """A load with plain rows stores and reports exactly what it would without them."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import decimal

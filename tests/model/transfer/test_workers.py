@@ -1,7 +1,5 @@
 """Loads and exports with workers end with the same data as without, however they are interrupted."""
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import dataclasses

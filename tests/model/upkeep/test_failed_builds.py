@@ -1,7 +1,5 @@
 """A build that fails leaves the table as usable as before."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 

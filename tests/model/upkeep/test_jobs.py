@@ -1,7 +1,5 @@
 """Builds, backfills and checks with several jobs and a rate, and how they continue after an interruption."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import functools

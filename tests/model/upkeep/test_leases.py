@@ -1,7 +1,5 @@
 """Programs on connections of their own notice changes of a table's indexes in time. The clock is simulated."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import itertools

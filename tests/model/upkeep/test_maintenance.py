@@ -1,7 +1,5 @@
 """Indexes and tables are built, checked, emptied and dropped in the embedded store."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import itertools

@@ -1,7 +1,5 @@
 """A declaration that would misread the stored rows or entries is refused, and a mere rename is not."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import json

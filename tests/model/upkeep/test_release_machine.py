@@ -5,8 +5,6 @@ may then write only as a view. After each step every release reads what the dict
 refuses the query.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import datetime

@@ -3,8 +3,6 @@
 After each step all queries return what filtering a dictionary of the rows returns, or say that an index is missing.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import random

@@ -1,7 +1,5 @@
 """Indexes are built, checked and repaired, and rows swept, while others write, and servers and clients crash."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import datetime

@@ -1,7 +1,5 @@
 """Every client finishes a stored job, also if the job has passes that this client would not have added."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import pytest

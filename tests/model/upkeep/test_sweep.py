@@ -1,7 +1,5 @@
 """A sweep deletes exactly the expired rows, reads little else, and shares a table with releases that lack expiry."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import logging

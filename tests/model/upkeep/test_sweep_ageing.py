@@ -1,7 +1,5 @@
 """A usual sweep does not pass over the entries that earlier sweeps have deleted, and no expired row stays for ever."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import random

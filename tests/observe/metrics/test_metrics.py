@@ -1,7 +1,5 @@
 """Metrics in the text format, parsed by prometheus_client."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Iterator

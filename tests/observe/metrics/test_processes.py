@@ -3,8 +3,6 @@
 Each case runs in a new process, because prometheus_client chooses its storage when it is first imported.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

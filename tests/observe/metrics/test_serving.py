@@ -1,7 +1,5 @@
 """Metrics over HTTP: the client's server, and the WSGI and ASGI applications."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import socket

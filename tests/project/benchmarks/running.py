@@ -1,7 +1,5 @@
 """Imports the benchmarks, and reads the tables that they print."""
 
-from __future__ import annotations
-
 import importlib
 
 import pytest

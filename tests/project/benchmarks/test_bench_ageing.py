@@ -1,7 +1,5 @@
 """The benchmark of ageing runs the guide's queue, and its history lies where the scans look."""
 
-from __future__ import annotations
-
 import datetime
 
 import pytest

@@ -1,7 +1,5 @@
 """The comparison with client-go is fair: in each row, both workers send the same commands and get right results."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The benchmarks of contention run on each kind of store, and their checks notice wrong rows."""
 
-from __future__ import annotations
-
 import dataclasses
 import random
 import re

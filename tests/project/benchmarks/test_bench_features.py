@@ -1,7 +1,5 @@
 """The benchmarks of all features and of the embedded store beside SQLite run each of their cases."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.project.benchmarks.running import benchmark_module, printed_rows

@@ -1,7 +1,5 @@
 """Parts of the benchmarks: the report, the frame of the bare-socket measurement, and the workers' protocol."""
 
-from __future__ import annotations
-
 import importlib.util
 import json
 import struct

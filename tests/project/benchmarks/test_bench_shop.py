@@ -1,7 +1,5 @@
 """The two forms of the TPC-C shop do the same, and wait for the round trips that the page "Performance" gives."""
 
-from __future__ import annotations
-
 import random
 import types
 

@@ -10,8 +10,6 @@ A `text` block with `title="Output"` must match the standard output of the block
 matches any text, and all white space is equal. Output that differs in every run has another title and is not compared.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import doctest

@@ -1,7 +1,5 @@
 """The command line reference shows every command with exactly its options, and names their values as the help does."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections import defaultdict

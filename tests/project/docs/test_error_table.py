@@ -1,7 +1,5 @@
 """The table of errors agrees with the error classes."""
 
-from __future__ import annotations
-
 import re
 
 import pytikv

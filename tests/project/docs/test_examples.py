@@ -3,8 +3,6 @@
 Some pages run again with a server in place of the stores in memory, because only the URL should have to change.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """All source files and folders named in the docs exist."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

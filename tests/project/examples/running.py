@@ -1,7 +1,5 @@
 """The environment in which an example runs as a process."""
 
-from __future__ import annotations
-
 import os
 
 

@@ -1,7 +1,5 @@
 """The example shop: its own tests, its documented command, and two workers on a cluster that loses a leader."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

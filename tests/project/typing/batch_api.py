@@ -1,7 +1,5 @@
 """Uses of batch writers and bulk loads for type checkers. `make type` checks this file without running it."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import AsyncIterator, Iterator
 from typing import Any, assert_type

@@ -1,7 +1,5 @@
 """The common behaviour of all engines."""
 
-from __future__ import annotations
-
 import random
 import threading
 

@@ -1,7 +1,5 @@
 """Engines compared with a dict, with snapshots that must not change."""
 
-from __future__ import annotations
-
 import atexit
 import shutil
 import tempfile

@@ -1,7 +1,5 @@
 """One flush for all waiting writes. A failed flush fails all of them."""
 
-from __future__ import annotations
-
 import threading
 
 import pytest

@@ -1,7 +1,5 @@
 """A snapshot's scan for locks does not visit removed locks. `test_engine_stateful` tests that it finds all others."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Any

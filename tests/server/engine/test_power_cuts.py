@@ -4,8 +4,6 @@ After a power cut, the flushed part of the log is intact. The rest may be missin
 tests copy the directory of an open store, which has all writes, and damage the log of the copy.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

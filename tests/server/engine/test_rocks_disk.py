@@ -1,7 +1,5 @@
 """Errors of data directories, and data that must survive a kill."""
 
-from __future__ import annotations
-
 import os
 import signal
 import stat

@@ -1,7 +1,5 @@
 """A cursor that also moves downwards, so that tests check cursors and reverse scans against each other."""
 
-from __future__ import annotations
-
 from pytikv.server.engine.interface import Reader
 
 

@@ -1,7 +1,5 @@
 """The metrics endpoints: names and types are those of real servers, and the values count the requests."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 

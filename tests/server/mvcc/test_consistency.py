@@ -1,7 +1,5 @@
 """The consistency check: it accepts valid data and finds each kind of damage."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Garbage collection: which versions it removes, and that reads from the safe point on do not change."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

@@ -1,7 +1,5 @@
 """Records, reader, point getter and scanner compared with a model, on both engines."""
 
-from __future__ import annotations
-
 import atexit
 import shutil
 import tempfile

@@ -1,7 +1,5 @@
 """Reads of single keys: the fast path, the slow path, and that their cost does not depend on the versions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

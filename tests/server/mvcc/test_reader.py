@@ -1,7 +1,5 @@
 """MvccReader and MvccTxn on both engines."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv.codec import memcomparable

@@ -4,8 +4,6 @@
 the timestamp of the read.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import sys

@@ -3,8 +3,6 @@
 The vectors follow the layout of components/txn_types/src/{lock,write}.rs and the cases of its tests.
 """
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """The read commands: responses like those of a real store, memory locks, max_ts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """PD splits regions at the borders of keyspaces, with any API version."""
 
-from __future__ import annotations
-
 import json
 import urllib.request
 

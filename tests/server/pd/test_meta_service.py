@@ -1,7 +1,5 @@
 """Settings by key (`MetaStorage`): the responses are those of a real PD."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -1,7 +1,5 @@
 """Keyspaces with `gc_management_type=keyspace_level` have their own safe points and barriers, which stores ignore."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv.codec.api import NULL_KEYSPACE_ID

@@ -1,7 +1,5 @@
 """A PD process with stores that join by gRPC and execute its orders, also over restarts."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """`PdServer`: its state over restarts and crashes, and its errors."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

@@ -1,7 +1,5 @@
 """PD's RPCs over a connection: responses, header errors, streams, wrong clusters, malformed requests."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 

@@ -1,7 +1,5 @@
 """Resource groups: grants and loans of a bucket, how clients share it, and the gRPC service."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv.codec.api import NULL_KEYSPACE_ID

@@ -1,7 +1,5 @@
 """Raft's guarantees hold under faults, and the simulation finds planted mistakes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -9,8 +9,6 @@ members refuse the command. Any other line names members, optionally their role,
 A log entry is `term/index`, with `:data` if it has data. `log=` expects an empty log.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Starts the stores of a `Wire`, proposes changes to them, and reaches their leaders."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from pytikv.proto import eraftpb_pb2 as eraftpb

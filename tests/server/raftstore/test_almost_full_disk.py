@@ -1,7 +1,5 @@
 """Stores with almost full disks refuse transactions, except those of the jobs that delete data."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 from datetime import UTC, datetime

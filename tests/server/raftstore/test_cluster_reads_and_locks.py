@@ -1,7 +1,5 @@
 """Transactions in a cluster whose regions have leaders at different stores."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reads at a follower while replicas restart, change or are removed."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv.proto import eraftpb_pb2 as eraftpb

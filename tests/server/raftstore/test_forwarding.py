@@ -1,7 +1,5 @@
 """A store forwards calls with the metadata `tikv-forwarded-host`."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv.codec.address import split_address

@@ -1,7 +1,5 @@
 """Encoded Raft entries, and the Raft state of a replica on disk."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """The power of all stores fails at any write, while regions get members, are split and lose members."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

@@ -1,7 +1,5 @@
 """What becomes of a leader's writes that Raft does not accept."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import random

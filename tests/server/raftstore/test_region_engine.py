@@ -1,7 +1,5 @@
 """Commands of a region's leader: their writes are visible and their keys are free when the group has applied them."""
 
-from __future__ import annotations
-
 import itertools
 from collections import deque
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Which replicas a store has, also after a crash in the middle of a change."""
 
-from __future__ import annotations
-
 import gc
 import weakref
 

@@ -1,7 +1,5 @@
 """What the stores of a cluster tell PD and their logs, and which clusters they refuse to join."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

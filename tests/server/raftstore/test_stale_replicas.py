@@ -1,7 +1,5 @@
 """Replicas that were removed without their knowledge."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv.proto import eraftpb_pb2 as eraftpb

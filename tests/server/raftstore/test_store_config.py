@@ -1,7 +1,5 @@
 """The options of `pytikv tikv-server`: flags, and TiKV's configuration file."""
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Stores and PD on one event loop: the behaviour that clients and operators see."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable

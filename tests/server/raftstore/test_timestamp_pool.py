@@ -1,7 +1,5 @@
 """The timestamps that a store gets from PD."""
 
-from __future__ import annotations
-
 from pytikv.server.raftstore.context import TimestampPool
 from pytikv.testing.sim import World
 from pytikv.types import LOGICAL_BITS

@@ -1,7 +1,5 @@
 """Elections, leases and logs follow the store's options."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Messages between stores, over connections that fail."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

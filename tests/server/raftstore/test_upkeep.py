@@ -1,7 +1,5 @@
 """What the stores of a cluster do in the background: split large regions and remove garbage."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What stores can do while PD is down."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The execution details of responses, and requests after their client's deadline."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from typing import Any

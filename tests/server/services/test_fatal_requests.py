@@ -1,7 +1,5 @@
 """Requests that crash a real TiKV: this store rejects them, logs an error, and changes nothing."""
 
-from __future__ import annotations
-
 import logging
 import random
 from typing import Any

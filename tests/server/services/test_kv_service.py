@@ -1,7 +1,5 @@
 """Encoded requests: the hot path compared with protobuf, regions, bad input, and durability."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import random

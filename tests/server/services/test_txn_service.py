@@ -1,7 +1,5 @@
 """Encoded transactional requests: regions, API versions, durable reads, stale reads, lock waits."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Calls the transactional RPCs of a store with messages, directly or in virtual time."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Awaitable, Callable
 from typing import Any

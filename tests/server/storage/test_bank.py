@@ -1,7 +1,5 @@
 """Threads transfer money with all kinds of transactions: every snapshot has the same total."""
 
-from __future__ import annotations
-
 import random
 import sys
 import threading

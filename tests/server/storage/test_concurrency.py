@@ -1,7 +1,5 @@
 """max_ts and memory locks."""
 
-from __future__ import annotations
-
 import threading
 
 import pytest

@@ -1,7 +1,5 @@
 """The wait-for graph: transcripts, and a comparison with a brute-force search."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

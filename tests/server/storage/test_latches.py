@@ -1,7 +1,5 @@
 """Latches exclude other writers of the same keys, and pass on to the next writer in order."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import signal

@@ -1,7 +1,5 @@
 """Waiting for locks: transcripts, and invariants with random events."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Which keys the cleanup of raw data reads."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The raw commands: bytes on disk, limits, errors, and all of them compared with a dict."""
 
-from __future__ import annotations
-
 import itertools
 import threading
 

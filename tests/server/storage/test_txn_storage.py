@@ -1,7 +1,5 @@
 """Transactional commands on an engine: errors, lock waits, and commands over many locks."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -9,8 +9,6 @@ cancelled. Whatever happens to the others, a call
 * succeeds quickly in a calm run, unless somebody else uses its key.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import random

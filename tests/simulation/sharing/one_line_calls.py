@@ -4,8 +4,6 @@ The hot plain keys are the registers of `txn_workload`, which the competitors us
 their unique names from a small pool. Some inserts aim at the id or the name of a constant row, and must be refused.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import random
 from collections.abc import Awaitable, Callable

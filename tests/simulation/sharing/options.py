@@ -1,7 +1,5 @@
 """The options of a simulation of shared requests."""
 
-from __future__ import annotations
-
 import dataclasses
 import random
 from typing import Any, Final

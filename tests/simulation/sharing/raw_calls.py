@@ -1,7 +1,5 @@
 """The raw calls of the busy client, and their judge."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence

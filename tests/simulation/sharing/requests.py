@@ -4,8 +4,6 @@ The faults of the nemesis come at random times, when few requests are on their w
 client with interceptors shares nothing. So these faults happen where a store takes a message from its stream.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections import Counter
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The runs of the simulation of shared requests. They extend those of raw data and of transactions."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import itertools

@@ -11,8 +11,6 @@ A one-line call tells no timestamps. But its token shows which versions it wrote
 A deletion has no token, so the deletions of a key are only counted.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import math

@@ -1,7 +1,5 @@
 """A real kube-apiserver with its etcd, as child processes on free loopback ports."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

@@ -3,8 +3,6 @@
 Source: tidb-operator api/core/v1alpha1 (cluster_types.go, pd_types.go, tikv_types.go, common_types.go).
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 Schema = dict[str, Any]

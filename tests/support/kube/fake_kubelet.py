@@ -1,7 +1,5 @@
 """A kubelet that supports only port-forward: it passes the data for a pod to a local port."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import ssl

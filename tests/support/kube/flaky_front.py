@@ -1,7 +1,5 @@
 """A proxy in front of the real API server that lets chosen requests fail, as an overloaded server does."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """Runs the containers of the Kubernetes examples as processes, in an environment that their Dockerfile has made."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

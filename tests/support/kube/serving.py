@@ -1,7 +1,5 @@
 """Small servers for tests, on an event loop in their own thread."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ssl

@@ -1,7 +1,5 @@
 """Simulates TiDB Operator: writes the status that it would write, without the library under test."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

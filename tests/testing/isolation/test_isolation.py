@@ -1,7 +1,5 @@
 """The isolation checker accepts valid histories, and names the anomalies of invalid histories."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

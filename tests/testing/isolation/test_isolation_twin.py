@@ -1,7 +1,5 @@
 """The isolation checker is compared with simple references, which try every interleaving and recompute every read."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Iterator

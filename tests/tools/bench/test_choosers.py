@@ -1,7 +1,5 @@
 """Distributions return the promised frequencies, cover all records, and can grow."""
 
-from __future__ import annotations
-
 import functools
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """The start times of operations, in virtual time."""
 
-from __future__ import annotations
-
 import heapq
 
 import pytest

@@ -1,7 +1,5 @@
 """Statistics of samples, the report formats, and the comparison of two reports."""
 
-from __future__ import annotations
-
 import csv
 import dataclasses
 import functools

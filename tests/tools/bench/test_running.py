@@ -1,7 +1,5 @@
 """Workloads run on real stores: their operations, their counts, and their cleanup."""
 
-from __future__ import annotations
-
 import dataclasses
 import signal
 import subprocess

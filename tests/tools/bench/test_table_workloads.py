@@ -1,7 +1,5 @@
 """Workloads over tables: their operations, their totals, and their cleanup."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterator
 from typing import Any

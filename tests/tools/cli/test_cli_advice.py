@@ -1,7 +1,5 @@
 """The advice in an error fits the command that prints it."""
 
-from __future__ import annotations
-
 import re
 import sys
 

@@ -1,7 +1,5 @@
 """The whole application: help, errors, exit codes, the missing extra."""
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

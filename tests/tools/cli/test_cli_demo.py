@@ -1,7 +1,5 @@
 """The demonstration and the benchmark with a small part of the data."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import dataclasses
 import datetime

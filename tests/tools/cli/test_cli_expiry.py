@@ -1,7 +1,5 @@
 """`export` and `import` keep the expiry of raw keys, as an absolute time."""
 
-from __future__ import annotations
-
 import json
 import time
 

@@ -1,7 +1,5 @@
 """`pytikv heat` and `pytikv table split` on servers."""
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import json

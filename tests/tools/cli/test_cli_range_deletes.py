@@ -1,7 +1,5 @@
 """`txn delete-prefix` and `txn delete-range`."""
 
-from __future__ import annotations
-
 import pytest
 
 import pytikv

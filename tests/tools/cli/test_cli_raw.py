@@ -1,7 +1,5 @@
 """get, put, delete and scan: their output and exit codes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

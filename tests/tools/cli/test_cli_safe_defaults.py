@@ -1,7 +1,5 @@
 """An unset variable deletes nothing, and a program that reads a command's output gets all of it."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import pytest

@@ -1,7 +1,5 @@
 """The commands against a server, over the network."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Callable

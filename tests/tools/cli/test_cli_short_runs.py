@@ -1,7 +1,5 @@
 """Short commands skip the collection at the exit, unless they have imported the user's code."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

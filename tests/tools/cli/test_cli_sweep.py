@@ -1,7 +1,5 @@
 """`table sweep`, and expired rows in the other `table` commands."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

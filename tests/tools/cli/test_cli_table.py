@@ -1,7 +1,5 @@
 """The `table` commands: declarations, rows by key and by query, checks, index builds, files, and errors."""
 
-from __future__ import annotations
-
 import gc
 import json
 import re

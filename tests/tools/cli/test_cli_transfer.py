@@ -1,7 +1,5 @@
 """import and export through the command line."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import os

@@ -1,7 +1,5 @@
 """txn, mvcc and gc: their output and exit codes."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import threading

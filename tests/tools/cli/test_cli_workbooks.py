@@ -1,7 +1,5 @@
 """Workbooks and Parquet on the command line."""
 
-from __future__ import annotations
-
 import datetime
 import json
 import sys

@@ -1,7 +1,5 @@
 """`pytikv table types`. What the checkers make of its module is tested by `make type`, in `tests/project/typing`."""
 
-from __future__ import annotations
-
 import ast
 import importlib
 import subprocess

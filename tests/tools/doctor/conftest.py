@@ -1,7 +1,5 @@
 """Common fixtures of the tests of `pytikv doctor`."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv.client.txn.gc.visibility import Visibility

@@ -1,7 +1,5 @@
 """The doctor tells a store that is down from a store that only this machine cannot reach."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

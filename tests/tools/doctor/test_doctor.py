@@ -1,7 +1,5 @@
 """`pytikv doctor` with real servers: each test causes a problem, which must be found."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 import ipaddress

@@ -1,7 +1,5 @@
 """The judges turn evidence into findings. Each threshold is tested from both sides, without a cluster."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """A PD that is only a list of regions, and recordings made from it."""
 
-from __future__ import annotations
-
 import asyncio
 import bisect
 from urllib.parse import parse_qs, urlsplit

@@ -1,7 +1,5 @@
 """The picture in the terminal and in a browser. Names and keys stay text in both."""
 
-from __future__ import annotations
-
 import io
 import json
 import re

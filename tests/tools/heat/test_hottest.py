@@ -1,7 +1,5 @@
 """What `heat` concludes, and that it says so if it cannot know."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv.tools.heat.hottest import hottest

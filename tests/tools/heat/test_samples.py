@@ -1,7 +1,5 @@
 """Samples lose no traffic and move none to other keys, however regions change and however long a run is."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """The dashboards match their declaration, are valid for Grafana's own types, and are consistent."""
 
-from __future__ import annotations
-
 import importlib.util
 import json
 import re

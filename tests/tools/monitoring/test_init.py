@@ -1,7 +1,5 @@
 """`pytikv monitoring`: the written files, existing files, and errors."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -5,8 +5,6 @@ panels about problems comes from real problems: buyers with conflicts and lock w
 the breaker opens, and an invalid request.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

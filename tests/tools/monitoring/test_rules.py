@@ -1,7 +1,5 @@
 """The rules are valid for Prometheus' own tools, and alerts fire only when they should."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The traffic of the demonstration ends, its totals agree, and it survives a lost server."""
 
-from __future__ import annotations
-
 import threading
 
 import pytest

@@ -1,7 +1,5 @@
 """The YAML writer is tested with a YAML parser."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

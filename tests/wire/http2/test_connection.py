@@ -1,7 +1,5 @@
 """The HTTP/2 engine as client and as server, with chunks and windows of any size."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

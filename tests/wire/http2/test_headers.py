@@ -1,7 +1,5 @@
 """Header blocks: other decoders read them, the cache does not change results, malformed lists are errors."""
 
-from __future__ import annotations
-
 import contextlib
 
 import hpack

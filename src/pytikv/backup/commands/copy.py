@@ -1,7 +1,5 @@
 """`copy`: copy a keyspace directly into an empty range of another database."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import time

@@ -1,7 +1,5 @@
 """`restore --give-up`: abandon unfinished restores and copies, and keep the data that they have written."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pytikv.backup.errors import BackupError

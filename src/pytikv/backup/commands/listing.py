@@ -1,7 +1,5 @@
 """`list_backups` and `prune_backups`: find the backups below a folder, and delete those that have expired."""
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import dataclasses

@@ -1,7 +1,5 @@
 """`restore`: write a backup into an empty range of a database. The decisions are made in `plan`."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import Executor

@@ -4,8 +4,6 @@ The plan is written first and fixes the timestamp and the regions. Each region i
 manifest is written last.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import datetime

@@ -1,7 +1,5 @@
 """`verify`: check every file of a backup, and optionally compare its data with a database."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 from collections.abc import Callable, Iterable, Mapping

@@ -1,7 +1,5 @@
 """Read a complete backup, optionally with its log applied or with damaged files skipped."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from collections import Counter

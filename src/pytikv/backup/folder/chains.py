@@ -4,8 +4,6 @@ A resumed backup begins where the chains in its ledger end. It verifies and reus
 has, and then continues reading from the database.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence

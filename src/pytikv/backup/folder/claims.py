@@ -6,8 +6,6 @@ exclusively, and then rereads the plan. So of two overlapping runs, at least one
 server that ignores exclusive creation.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from collections.abc import Iterable, Sequence

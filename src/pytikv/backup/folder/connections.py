@@ -4,8 +4,6 @@ fsspec does not say whether a file system is thread-safe, reconnects, or ever ti
 all but a few known file systems get their own connection and thread, which are discarded after any error.
 """
 
-from __future__ import annotations
-
 import contextlib
 import posixpath
 import queue

@@ -1,7 +1,5 @@
 """Reads the plan and the manifest of a folder, and writes and reads the pages of a large manifest."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import hashlib

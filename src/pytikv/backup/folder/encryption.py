@@ -3,8 +3,6 @@
 No message shows the text of a key, because a user may have given a secret in the wrong place.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable

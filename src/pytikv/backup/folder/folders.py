@@ -3,8 +3,6 @@
 Every failure becomes a BackupError whose text has no secret from the URL.
 """
 
-from __future__ import annotations
-
 import contextlib
 import datetime
 import errno

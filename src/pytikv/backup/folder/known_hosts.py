@@ -1,7 +1,5 @@
 """Checks the key of an SFTP server against `known_hosts` before the login. fsspec itself accepts any key."""
 
-from __future__ import annotations
-
 import contextlib
 import fnmatch
 import functools

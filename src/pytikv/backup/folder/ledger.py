@@ -14,8 +14,6 @@ writer, and the folder needs no lock. The control file has the ledger's record w
 `is_cancelled`. It applies only to the call of `backup` that began at the record's `resumed_ts`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import itertools

@@ -1,7 +1,5 @@
 """Reads the log in a folder, while a follower may be writing and merging it."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ The *overlay* keeps the last change of each key in a temporary SQLite database, 
 memory. Only the calling process reads the log. A worker receives just the changes for its task, as a `SpanChanges`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import heapq
 import itertools

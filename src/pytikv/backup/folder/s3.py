@@ -4,8 +4,6 @@ s3fs reports every 404 as a missing file, and every unknown error as an I/O erro
 But a missing bucket gives a 404 too, and proxies answer 404, 429 or 502 while the data is intact.
 """
 
-from __future__ import annotations
-
 import errno
 import importlib
 import time

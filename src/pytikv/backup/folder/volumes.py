@@ -4,8 +4,6 @@ A *volume* has the parts of `VOLUME_REGIONS` consecutive regions of the plan. Th
 folder, so a small backup has no subfolders. The name of a part includes its subfolder.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 

@@ -4,8 +4,6 @@ A target stores the changes together with its *position*, the timestamp up to wh
 same after every failure: ask the target for its position, and restart the watch from there.
 """
 
-from __future__ import annotations
-
 import contextlib
 import enum
 import math

@@ -1,7 +1,5 @@
 """The target of `backup --follow`: the log in the folder of a complete backup."""
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 import time

@@ -4,8 +4,6 @@ Each transaction also writes the position into the copy's marker. So the positio
 that no longer owns the marker cannot commit.
 """
 
-from __future__ import annotations
-
 import contextlib
 import uuid
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Groups the changes from a follower's watch into batches of bounded size, called steps."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterator, Sequence

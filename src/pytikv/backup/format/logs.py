@@ -9,8 +9,6 @@ decryption key. Its name gives their numbers, so no head has to be rewritten.
 `docs/reference/backup-format.md` has the details.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterable, Iterator, Sequence

@@ -3,8 +3,6 @@
 Both contain keys. So an encrypted backup has a `Label` in place of its plan, and an `Outline` around its manifest.
 """
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import re

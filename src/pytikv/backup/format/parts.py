@@ -3,8 +3,6 @@
 A part is a sequence of *blocks*, each of which is the result of one scan request.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import io

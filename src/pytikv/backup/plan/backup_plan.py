@@ -1,7 +1,5 @@
 """Decides whether a backup may resume the unfinished backup, or extend the log, that is already in its folder."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

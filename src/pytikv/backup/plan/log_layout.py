@@ -4,8 +4,6 @@ Merging needs no lock, because a file is deleted only after a higher-ranked file
 So every segment is always in some file, even if several followers run or one is killed.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple

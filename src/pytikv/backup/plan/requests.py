@@ -3,8 +3,6 @@
 Both classes check their fields when they are created. The public functions document the fields.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import os
 from collections.abc import Mapping, Sequence

@@ -4,8 +4,6 @@
 facts about the target.
 """
 
-from __future__ import annotations
-
 import datetime
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Decides which backups are no longer needed."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Plans the start of a restore or copy: whether it resumes an interrupted run, and what it deletes first."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Finds tables and their sequences in a backup or a database, by scanning keys and without the record classes."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Finds the tables of a restore by name, and maps their key ranges in the backup to key ranges in the target."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import combinations

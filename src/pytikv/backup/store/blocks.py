@@ -1,7 +1,5 @@
 """Writes blocks into the target of a restore or copy, in the caller or in a worker."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Compares a database with a backup, or a copy with its source, even while the copy follows new commits."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import time

@@ -7,8 +7,6 @@ the marker and then locks all fence keys, so no transaction of the earlier run c
 fence keys, because concurrent transactions that all locked the marker would conflict with each other.
 """
 
-from __future__ import annotations
-
 import queue
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple

@@ -5,8 +5,6 @@ A pass saves, writes, deletes or checks data. It is a picklable generator functi
 marker, the manifest and the report.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Callable, Generator, Iterable, Sequence

@@ -1,7 +1,5 @@
 """Scans a database into blocks: transactional data at one timestamp, and raw data with its expiry times."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Iterator, Sequence

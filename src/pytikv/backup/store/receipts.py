@@ -7,8 +7,6 @@ timestamp. With that, TiKV can confirm that the pairs are unchanged without retu
 Receipts only save work. If one is missing or is not confirmed, the pairs are read and compared.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial

@@ -6,8 +6,6 @@ spans, so it survives an interruption. At the end, the references are unchecked 
 rows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import Final
 

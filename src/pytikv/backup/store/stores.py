@@ -1,7 +1,5 @@
 """`Store`, the connection to a source or target database, and the rules for which kinds of data it can hold."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time

@@ -1,7 +1,5 @@
 """Writes the keys of a restored table that lie outside the run's spans: its sequences and its catalog row."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Inspects and clears the target range of a restore or copy, and detects writes by other processes in it."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Controls the writes of a restore or copy, and maintains the marker that makes it resumable."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 import uuid

@@ -25,8 +25,6 @@ store count against the deadline like all others. `TXN_LOCK_BRIEF` is pytikv's o
 Errors name kinds of problems, never keys or values.
 """
 
-from __future__ import annotations
-
 import copy
 import random
 from collections.abc import Mapping

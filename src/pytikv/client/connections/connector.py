@@ -14,8 +14,6 @@ Silent connections with running calls are pinged (`ChannelConfig.keepalive`). If
 Source of the reconnect times: client-go internal/client/conn_pool.go.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import weakref
 from collections.abc import Callable, Iterable

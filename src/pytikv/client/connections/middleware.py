@@ -24,8 +24,6 @@ A forwarded request (`wire.ways`) counts for the store that it is meant for, not
 RPCs to PD are limited and recorded, but not intercepted. Streams (timestamps) use the guard themselves.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Final
 

@@ -7,8 +7,6 @@ A channel after a GOAWAY or a fault is never used again. `ConnectionFailed` name
 `ClientClosed` is raised after `close`. In both cases nothing was sent.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Coroutine
 from functools import partial

@@ -8,8 +8,6 @@ request was too large, so the sender repeats its request alone. Then the cause i
 server's limit (InvalidArgument, nothing was applied), or the response is too large (`AnswerTooLarge`).
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -5,8 +5,6 @@ SplitRegion, the MVCC calls, UnsafeDestroyRange) are sent as unary calls. Source
 src/server/service/kv.rs, handle_cmd.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 import re

@@ -9,8 +9,6 @@ held back until the running calls have left a connection idle. A connection with
 so it counts as dedicated (`slots`).
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pytikv.client.connections.connector import Address, Connector, PoolSettings

@@ -5,8 +5,6 @@ the other callers repeat the request. Each caller gets its own error object, bec
 A caller whose time ends while it waits gets `DeadlineExceeded`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Coroutine, Hashable
 from typing import Any, Final

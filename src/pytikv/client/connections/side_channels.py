@@ -6,8 +6,6 @@ They all share the connection, also in a blocking client. So a background task o
 background task. The connection is opened on first use and closed soon after its last request.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import math
 from collections.abc import Awaitable, Callable

@@ -14,8 +14,6 @@ has an `Owner`, and `adopt_lost` finds those whose owner is gone.
 Thread-safe.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import weakref
 from collections import deque

@@ -23,8 +23,6 @@ loopback addresses, unless `token_without_tls` is set. If a server refuses the t
 and the provider is not called again for that.
 """
 
-from __future__ import annotations
-
 import inspect
 import logging
 import math

@@ -29,8 +29,6 @@ bootstrapped; ConfigError and ServerError.
 Sources: pd client/ and server/grpc_service.go.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Sequence
 from typing import Any, Final, Protocol

@@ -5,8 +5,6 @@ request, and a dead member costs 0.1 s. When a response names a leader, the othe
 after a grace period, to compare the cluster ids of all endpoints.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Requests to PD's etcd, which listens on PD's port. Every member serves them, also a follower."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any

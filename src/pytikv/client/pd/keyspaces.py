@@ -1,7 +1,5 @@
 """Finds a keyspace by its name, and decides whether a client can use it."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from pytikv.client.pd.client import LOAD_KEYSPACE, PdClient

@@ -15,8 +15,6 @@ it. That member passes a request on to the URL in its metadata. A new leader may
 first test of the direct way ends the detour. Source: pd pkg/utils/grpcutil, server/grpc_service.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Converts pdpb and metapb messages to the classes of `pytikv.types`."""
 
-from __future__ import annotations
-
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.types import Peer, Region, Store

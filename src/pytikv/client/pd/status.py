@@ -11,8 +11,6 @@ PD requests can be repeated safely, so most failures are retried:
 Source: pd pkg/errs/errno.go, server/grpc_service.go from 5.4 to 9.0.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pytikv.client.connections import backoff

@@ -14,8 +14,6 @@ changed. An idle client has no open stream.
 With forwarding, the stream may lead to a follower. It is replaced when the way to the leader changes.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Coroutine
 from typing import Any, Final, NamedTuple, Protocol

@@ -19,8 +19,6 @@ The local clock is only used for the age of the cached low-resolution timestamp.
 Sources: pd client/clients/tso; client-go oracle/oracles/pd.go.
 """
 
-from __future__ import annotations
-
 import functools
 from typing import Final
 

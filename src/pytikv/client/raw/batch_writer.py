@@ -20,8 +20,6 @@ outcome. The end of the block raises IncompleteWrite if any item has failed. If 
 the collected items are not sent.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from typing import Final

@@ -5,8 +5,6 @@ a deleted key as a key without expiry. Saved like that, a session or a lock woul
 with the same value, so "no expiry" must be confirmed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 

@@ -7,8 +7,6 @@ in atomic writes (`for_cas`). So the client refuses to write such a key, and del
 Source: TiKV src/storage/mod.rs (check_key_size).
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from pytikv.calls.outcome import count_writes

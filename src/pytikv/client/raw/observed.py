@@ -1,7 +1,5 @@
 """A raw backend that records its calls, used while calls are observed (`client.observed`)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from types import CoroutineType
 from typing import Any

@@ -5,8 +5,6 @@ keys that can be neither read nor recognized as deleted. Transactions also keep 
 `write` and of each lock in `lock`, under the memcomparable form of the key. Source: TiKV components/txn_types.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Sequence
 from typing import Final

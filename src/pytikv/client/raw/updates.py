@@ -10,8 +10,6 @@ A swap always replaces the expiry, so `increment` reads it and sets it again. Th
 it undoes an `expire` that came in between. That is why `expire` refuses to give a counter its first expiry.
 """
 
-from __future__ import annotations
-
 import re
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Iterable

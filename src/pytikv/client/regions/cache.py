@@ -28,8 +28,6 @@ Callers pass the time (`now`, a value of `rt.now()`). Ranges are `[start_key, en
 Source: client-go internal/locate/region_cache.go for the times and the rules of insertion.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import random
 from bisect import bisect_left, bisect_right

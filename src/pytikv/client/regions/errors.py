@@ -26,8 +26,6 @@ components/raftstore/src/store: peer.rs (find_proposal, destroy), fsm/apply.rs (
 (handle_gc_peer_msg), worker/read.rs (redirect).
 """
 
-from __future__ import annotations
-
 import enum
 import re
 from collections.abc import Mapping

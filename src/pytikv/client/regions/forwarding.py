@@ -16,8 +16,6 @@ only when a request has considered the store. The client returns after `_GOOD_CH
 Sources: client-go internal/locate/replica_selector.go; TiKV src/server/proxy.rs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from collections.abc import Sequence

@@ -9,8 +9,6 @@ Unreadable reports and those of unknown stores are ignored.
 Source: client-go internal/locate/store_cache.go, for the threshold.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from google.protobuf.message import DecodeError

@@ -4,8 +4,6 @@ After a restart, PD knows no leaders until each region reports again. An idle re
 that, although it serves requests. Source: TiKV `raftstore.pd-heartbeat-tick-interval`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Protocol
 

@@ -13,8 +13,6 @@ one response brings up to `_AHEAD` regions.
 A store that does not respond cannot say that it has lost a region, so `check_leader_soon` asks PD.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Coroutine

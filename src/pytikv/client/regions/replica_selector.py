@@ -23,8 +23,6 @@ Rules, in order of precedence:
 Sources of the facts: client-go internal/locate/replica_selector.go, and tikvrpc/endpoint.go for TiFlash's labels.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 from collections import defaultdict

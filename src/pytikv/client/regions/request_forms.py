@@ -7,8 +7,6 @@ Fields that a store may skip without harm are not listed. tests/support/older_ti
 which any other request of a later version reaches an older store.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 

@@ -13,8 +13,6 @@ Threads share a `Pace` without a lock; a race loses a sample or sends a copy too
 client-go scores a store by the trend of its latency instead (internal/locate/slow_score.go).
 """
 
-from __future__ import annotations
-
 import dataclasses
 import math
 from collections.abc import Sequence

@@ -11,8 +11,6 @@ Source: TiKV src/storage/mod.rs (check_api_version) and errors.rs, the same from
 and do not respond like this.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 import re

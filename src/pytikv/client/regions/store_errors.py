@@ -6,8 +6,6 @@ The texts are those of TiKV (components/error_code, src/storage/errors.rs and mo
 `ServerError` that quotes it. Texts may contain keys, so they are hidden if keys are redacted.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Final

@@ -23,8 +23,6 @@ If all replicas are avoided, callers still use one of them. Times are values of 
 Sources: client-go internal/locate/store_cache.go for the 15 s and the 1 s.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import math
 from collections.abc import Sequence

@@ -13,8 +13,6 @@ added to that (`wire.progress`). These get the time of their call:
 Source: client-go gives scans 60 s (internal/client/client.go, ReadTimeoutMedium) and relies on keepalive too.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pytikv.client.connections import rpcs

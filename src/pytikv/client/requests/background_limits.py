@@ -9,8 +9,6 @@ In a blocking client each waiting request may keep a connection. So there, a sto
 A slot is held for one attempt, not during the wait before the next. Requests of calls and heartbeats need no slot.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from typing import Final

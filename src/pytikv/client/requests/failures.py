@@ -19,8 +19,6 @@ The sender keeps track of the outcome of writes:
 Retries without a wait (another leader, new regions) are limited to `_MAX_QUICK_RETRIES` per call.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pytikv.client.connections import backoff

@@ -4,8 +4,6 @@ Like the request for a store's API version, this is no call of the application. 
 the middleware of the stores' connections, and does not wait for a store that is down.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ Only small reads count, because the time of the others depends on their size. A 
 interceptors and limits, and its response is dropped.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from typing import Final

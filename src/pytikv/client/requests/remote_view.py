@@ -11,8 +11,6 @@ write stays known and no request is repeated without need. A call with a user to
 own request with metadata.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Sequence
 from functools import cached_property
 from typing import Any, Final, overload

@@ -17,8 +17,6 @@ Limits: `MAX_ATTEMPTS` attempts per replica, the call's deadline, and `attempt_t
 background jobs also wait for a slot (`background_limits`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final

@@ -8,8 +8,6 @@ Likewise, if one part is a probe of a half-open breaker, the other parts wait fo
 them would cancel the probes, and the breaker would never close.
 """
 
-from __future__ import annotations
-
 from collections.abc import Coroutine
 from contextvars import ContextVar
 from typing import Any, Final

@@ -27,8 +27,6 @@ count does no harm.
 Sources of the idea: Nygard, Release It!; resilience4j's CircuitBreaker for counting slow calls.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from typing import Final, Literal

@@ -19,8 +19,6 @@ The policy sets `min` and `max`. Sources: Netflix, concurrency-limits (Gradient2
 probing of the round trip for the calm window.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

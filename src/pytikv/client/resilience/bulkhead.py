@@ -17,8 +17,6 @@ waits while a slot is free: a new waiter looks for a slot after joining the queu
 after returning its slot.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 
 from pytikv.introspection.frames import is_interrupt

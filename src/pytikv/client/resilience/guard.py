@@ -37,8 +37,6 @@ A normal request (breaker closed, a free slot) needs no lock. Safe for threads a
 logged as a warning, a closing breaker as information.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Coroutine
 from functools import partial

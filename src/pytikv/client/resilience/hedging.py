@@ -18,8 +18,6 @@ A hedger learns about at most `_MAX_KEYS` pairs of address and RPC.
 Source of the idea: Dean and Barroso, The Tail at Scale (2013).
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections import deque

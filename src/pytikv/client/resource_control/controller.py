@@ -19,8 +19,6 @@ Thread-safe: one lock protects the groups, and is never held while waiting. At m
 Source: pd client/resource_group/controller/global_controller.go.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from typing import Final

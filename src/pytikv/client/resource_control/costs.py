@@ -7,8 +7,6 @@ Source of the rates: pd client/resource_group/controller/config.go; of what is c
 internal/resourcecontrol/resource_control.go.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Final
 

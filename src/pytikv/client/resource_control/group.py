@@ -15,8 +15,6 @@ Pure: callers pass the time.
 Source: pd client/resource_group/controller/group_controller.go, config.go.
 """
 
-from __future__ import annotations
-
 import copy
 import math
 from typing import Final

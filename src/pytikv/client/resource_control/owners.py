@@ -4,8 +4,6 @@ These are the requests that release locks or keep them alive, and those of a tra
 this client is waiting. They still pay, so the others wait longer and the group keeps to its budget. No I/O.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections import OrderedDict
 from collections.abc import Iterator, Sequence

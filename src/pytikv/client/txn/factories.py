@@ -3,8 +3,6 @@
 An observed client uses the classes of `client.txn.observed` instead of the plain ones.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from pytikv.client.txn.retries.attempts import Attempts

@@ -10,8 +10,6 @@ Every other record has `start_ts`. Those of transactions have `mode` (optimistic
 applied, undetermined), also after a cancellation, and `commit_ts`. The calls within `run` have `retries_conflicts`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from functools import partial
 from types import CoroutineType

@@ -4,8 +4,6 @@ A read takes a new snapshot. A write runs in a transaction of its own, with retr
 `run` (decision 0019). The callers refuse such a call inside the block of a transaction (`state.nesting`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Final, Protocol
 

@@ -4,8 +4,6 @@
 `TxnOptions` and `ReadOptions` describe and check each option.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TypedDict
 

@@ -10,8 +10,6 @@ Sources of names and defaults: client-go txnkv/transaction/txn.go, txnkv/txnsnap
 internal/unionstore/pipelined_memdb.go; size limits as in TiDB.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 from collections.abc import Callable, Mapping

@@ -6,8 +6,6 @@ With isolation `RC` and no given timestamp, each read fetches its own instead.
 `reads.snapshot_reader` reads keys, and `reads.scan` reads ranges.
 """
 
-from __future__ import annotations
-
 from collections.abc import Coroutine, Generator, Iterable, Sequence
 from typing import Any
 

@@ -16,8 +16,6 @@ raise SnapshotTooOld and KeyLocked. `outcome` and `commit_ts` are valid after ev
 KeyboardInterrupt. A transaction that is dropped without an end emits a ResourceWarning, and its locks expire.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import sys

@@ -1,7 +1,5 @@
 """Connects a watch (`client.watch`) to a transactional backend. Imported by the first call of `watch`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import Any, Final

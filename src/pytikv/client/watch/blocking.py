@@ -2,8 +2,6 @@
 #   Watch from client/watch/watch.py:AsyncWatch
 """The watch of a blocking client. A change that is ready is returned without entering the runtime."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from types import TracebackType

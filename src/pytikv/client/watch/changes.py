@@ -1,7 +1,5 @@
 """What a watch returns: changes, transactions and its lag."""
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Final, Literal, NamedTuple, Protocol
 

@@ -3,8 +3,6 @@
 Sources: TiKV components/cdc/src/errors.rs, endpoint.rs and delegate.rs (sink_put); TiCDC for the waits.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from pytikv.errors import ConfigError, InvalidArgument, ServerError, TikvError, UnsupportedByServer

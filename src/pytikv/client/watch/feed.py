@@ -9,8 +9,6 @@ feed asks PD for the safe point, and delivers nothing of that subscription befor
 `unsafe_destroy_range` sends no change. A watch looks for its notes only once, when it starts from an earlier position.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable

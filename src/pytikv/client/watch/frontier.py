@@ -17,8 +17,6 @@ An ordered watch takes it whole, or ends if it is larger than several buffers. T
 (`is_log`) is an unordered one that delivers nothing early, so it has both the order and the portions.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from bisect import bisect_left, bisect_right
 from collections import Counter

@@ -14,8 +14,6 @@ The buffer has these costs:
   from other calls.
 """
 
-from __future__ import annotations
-
 import threading
 from bisect import bisect_right
 from collections import deque

@@ -10,8 +10,6 @@ committed value from the store.
 Sources: TiKV components/cdc/src/delegate.rs and initializer.rs; TiCDC cdc/kv/matcher.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import chain
 from operator import itemgetter

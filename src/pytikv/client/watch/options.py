@@ -1,7 +1,5 @@
 """Checks the arguments of `watch` before anything is sent."""
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Final
 

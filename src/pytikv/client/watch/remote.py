@@ -10,8 +10,6 @@ trickle lasts, the longer the stream rests.
 Source: TiKV components/cdc/src/service.rs.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from google.protobuf.message import DecodeError

@@ -9,8 +9,6 @@ it, and repeated versions are dropped when they are delivered.
 The last quarter of the file is the *reserve*. It takes only the next commit, so a backlog cannot keep that out.
 """
 
-from __future__ import annotations
-
 import heapq
 import io
 import logging

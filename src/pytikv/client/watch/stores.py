@@ -1,7 +1,5 @@
 """What a watch needs from a cluster or an embedded store, and the implementation for a store with one region."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, Protocol
 

@@ -4,8 +4,6 @@ Each store's stream has a task that never stops reading, because a store buffers
 tasks of a watch run in one event loop, so nothing here needs a lock.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import logging
 from collections import Counter

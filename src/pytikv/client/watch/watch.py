@@ -1,7 +1,5 @@
 """The watch that users iterate, for asyncio. It reads what its `Feed` has put into the inbox."""
 
-from __future__ import annotations
-
 import warnings
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator

@@ -4,8 +4,6 @@ A *code format* adds digits to the number, or puts text between its digits. Form
 separators, a percent sign, a currency or a unit, are not code formats. The syntax is that of ECMA-376, part 1, 18.8.31.
 """
 
-from __future__ import annotations
-
 import decimal
 import operator
 import re

@@ -1,7 +1,5 @@
 """Find the misread cells of an `.ods` file (OpenDocument 1.3)."""
 
-from __future__ import annotations
-
 import datetime
 import html
 import itertools

@@ -4,8 +4,6 @@ In `.xlsx` and `.xlsb` (ECMA-376, part 2), relationship files say where the part
 where Excel does. Part names are case-insensitive, and some tools write them with backslashes.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 import zipfile

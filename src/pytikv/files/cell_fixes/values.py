@@ -1,7 +1,5 @@
 """Helpers for all workbook formats: corrected cell values, Excel's number encoding, and the size limit of a sheet."""
 
-from __future__ import annotations
-
 import datetime
 import math
 import struct

@@ -1,7 +1,5 @@
 """Find the misread cells of an `.xls` file (MS-XLS, in a compound file of MS-CFB)."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, BinaryIO, Final

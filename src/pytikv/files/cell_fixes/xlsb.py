@@ -1,7 +1,5 @@
 """Find the misread cells of an `.xlsb` file (MS-XLSB)."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator, Sequence
 from typing import Any, BinaryIO, Final

@@ -1,7 +1,5 @@
 """Find the misread cells of an `.xlsx` file (ECMA-376)."""
 
-from __future__ import annotations
-
 import datetime
 import functools
 import re

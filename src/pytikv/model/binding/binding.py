@@ -1,7 +1,5 @@
 """Create the `Rows` of a table under a stored schema, for the application's class or for a generated struct."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import logging

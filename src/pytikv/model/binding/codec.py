@@ -3,8 +3,6 @@
 A complete body takes the fast path of `translation` where possible.
 """
 
-from __future__ import annotations
-
 import contextlib
 import enum
 import typing

@@ -4,8 +4,6 @@
 accepts no more than the types do, and only a row that it rejects takes the slow path.
 """
 
-from __future__ import annotations
-
 import typing
 from collections.abc import Collection, Iterable, Sequence
 from typing import Any, Final

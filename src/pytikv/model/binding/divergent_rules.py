@@ -1,7 +1,5 @@
 """Find the divergent rules of a schema, and pair them with declared ones; see `queries.language.rules`. No I/O."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 from collections.abc import Collection, Container

@@ -5,8 +5,6 @@ Entries must match the stored values. If the class's records are known to have e
 struct.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

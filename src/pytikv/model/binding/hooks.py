@@ -1,7 +1,5 @@
 """Write hooks that enforce a stored schema on encoded rows, where the class omits fields or rules."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any
 

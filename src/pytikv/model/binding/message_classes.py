@@ -4,8 +4,6 @@ This is the counterpart of `structs`. The class has the current field names, and
 becomes an open one, so the class also reads values that the schema does not allow.
 """
 
-from __future__ import annotations
-
 import functools
 import json
 from collections.abc import Collection, Mapping

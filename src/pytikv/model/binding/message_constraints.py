@@ -1,7 +1,5 @@
 """Check the values of a stored protobuf message against the types of its schema. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 

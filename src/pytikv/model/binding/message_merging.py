@@ -9,8 +9,6 @@ An element of a repeated field has no identity. If it was read from the table, i
 other element gets those of the stored element that has the same `id`, or the same known fields.
 """
 
-from __future__ import annotations
-
 import collections
 from collections.abc import Callable, Sequence
 from functools import cached_property

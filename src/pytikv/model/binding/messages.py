@@ -3,8 +3,6 @@
 Messages find their fields by number, so reads need no translation, and a row is stored as its class serializes it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 

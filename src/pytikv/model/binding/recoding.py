@@ -1,7 +1,5 @@
 """Adapt rows that a batch or a load has encoded before it knew the stored schema, without decoding them. No I/O."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """The `Rows`, the declaration and the catalog of a class that is bound to a stored schema."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from collections.abc import Iterator, Mapping, Sequence

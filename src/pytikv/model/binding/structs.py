@@ -4,8 +4,6 @@ The struct has the stored values with their types. A member of an enumeration is
 dict with the current field names. The struct has no limits, so it also reads the rows that violate them.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import operator

@@ -9,8 +9,6 @@ position says nothing, because the element there may be a new one. If a value of
 element that is not recognized, the write is refused.
 """
 
-from __future__ import annotations
-
 import collections
 import functools
 import operator

@@ -8,8 +8,6 @@ would accept "ann" again. So each record that the application reads is compared 
 count, because its queries use no others. Otherwise a new index of one service could stop the reads of another.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable, Sequence
 from typing import Any, Final

@@ -12,8 +12,6 @@ All releases must get the same result, so a protobuf message is compared as a me
 `Timestamp`. A query compares their values. `queries.language.rules` finds the rules for which that makes a difference.
 """
 
-from __future__ import annotations
-
 import decimal
 import operator
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set

@@ -1,7 +1,5 @@
 """The stored JSON form of expressions, which docs/reference/table-format.md describes."""
 
-from __future__ import annotations
-
 import base64
 import decimal
 import json

@@ -1,7 +1,5 @@
 """What migration files use to define fields, nested records and references without the application's classes."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Any

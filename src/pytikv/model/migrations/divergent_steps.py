@@ -1,7 +1,5 @@
 """Keep `make` and `apply` from giving a table a divergent index or check; see `queries.language.rules`. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from pytikv.model.binding.divergent_rules import refuse_divergent, with_rounded_constants

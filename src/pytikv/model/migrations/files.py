@@ -1,7 +1,5 @@
 """Load a folder of migrations, and validate it by replaying the steps in memory."""
 
-from __future__ import annotations
-
 import dataclasses
 import difflib
 import logging

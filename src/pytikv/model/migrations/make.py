@@ -1,7 +1,5 @@
 """Compare declared tables with a folder, and write the next migration. Only `from_store` needs a database."""
 
-from __future__ import annotations
-
 import logging
 import os
 import re

@@ -1,7 +1,5 @@
 """Detect whether a migration has literal table names and prefixes, or computes them at run time. No I/O."""
 
-from __future__ import annotations
-
 import functools
 import types
 from collections import Counter

@@ -3,8 +3,6 @@
 The reference of migrations explains each principle under the same name.
 """
 
-from __future__ import annotations
-
 import enum
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Write one migration that replaces the first migrations of a folder. No database is needed."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path

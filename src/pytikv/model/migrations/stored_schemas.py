@@ -1,7 +1,5 @@
 """Read the automatic schemas from which `make --from-store` writes a first migration."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from pytikv.client.txn.for_tables.access import Reader

@@ -20,8 +20,6 @@ For example, a worker that must be the only one to process orders does this:
 tracks which tokens belong to this object. `guard` makes the commit fail if the lease has ended by then.
 """
 
-from __future__ import annotations
-
 from pytikv.model.patterns.counter import Counter
 from pytikv.model.patterns.group_commit.pattern import GroupCommit
 from pytikv.model.patterns.lease import Lease, LeaseLost

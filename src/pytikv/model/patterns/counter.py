@@ -10,8 +10,6 @@ slow transaction that chose a new shard each time would always conflict with fas
 Reading scans all stored shards, so processes that declare different numbers of shards see the same value.
 """
 
-from __future__ import annotations
-
 import weakref
 import zlib
 from collections.abc import Coroutine

@@ -20,8 +20,6 @@ Nothing runs in the background. To keep a lease, renew it in time, for example a
 A lease that is held at a fork stays with the parent. In the child, the object holds nothing and may try to acquire it.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Final, overload

@@ -1,7 +1,5 @@
 """Check the names of counters, sequences, leases and logs."""
 
-from __future__ import annotations
-
 from pytikv.errors import WrongType
 from pytikv.model.storage.layout import object_key
 

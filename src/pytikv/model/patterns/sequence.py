@@ -9,8 +9,6 @@ several blocks, these are reserved together.
 Blocks are reserved in separate transactions, so an id stays used even if the transaction that uses it fails.
 """
 
-from __future__ import annotations
-
 from collections.abc import Coroutine
 from typing import Any, Final, overload
 

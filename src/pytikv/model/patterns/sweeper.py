@@ -7,8 +7,6 @@ Every process of a service may run a sweeper. Each table has a `Lease`, and only
 work: sweeps that overlap do no harm.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

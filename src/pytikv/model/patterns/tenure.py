@@ -4,8 +4,6 @@ A *tenure* is the time in which one object holds a lease without a break. The ho
 acquires the lease again, so a tenure has a range of tokens.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

@@ -9,8 +9,6 @@ release adds another index. Without a secret, cursors detect mistakes but not de
 encrypted: it reveals the key of a row.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

@@ -1,7 +1,5 @@
 """Describe how a query runs, for `explain`."""
 
-from __future__ import annotations
-
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.plans import QueryPlan, described

@@ -4,8 +4,6 @@ Parents are read by their keys. The children of each row are a query of their ow
 what they always do. All of these run `in_lockstep`.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """Read a single row by the values of a unique index or of the key, for `Table.by` and `Table.by_for_update`."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from collections.abc import Collection, Mapping, Sequence

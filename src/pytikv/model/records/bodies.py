@@ -1,7 +1,5 @@
 """The bodies of stored values: a map by field name in JSON or MessagePack, or a protobuf message. See `codecs`."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 from abc import ABC, abstractmethod

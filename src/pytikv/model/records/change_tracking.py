@@ -1,7 +1,5 @@
 """Detects which fields of a record a user's function has changed, including in-place changes at any depth."""
 
-from __future__ import annotations
-
 import datetime
 import itertools
 import operator

@@ -15,8 +15,6 @@ msgspec (extra `model`) encodes JSON and MessagePack, also for dataclasses and p
 UUIDs and Decimals are text, and bytes in JSON are base64.
 """
 
-from __future__ import annotations
-
 import datetime
 import itertools
 import operator

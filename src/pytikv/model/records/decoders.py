@@ -6,8 +6,6 @@ key, and the field silently gets its default. This concerns dataclasses, attrs c
 of structs. The functions here fill the cache first, for all classes within a type.
 """
 
-from __future__ import annotations
-
 import contextlib
 import typing
 from collections.abc import Callable, Iterator

@@ -12,8 +12,6 @@ This is `==`, with these differences:
 Throughout, `given` is the value before encoding, and `back` is the value after decoding.
 """
 
-from __future__ import annotations
-
 import copy
 import decimal
 import enum

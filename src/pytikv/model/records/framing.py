@@ -10,8 +10,6 @@ Compression needs zstandard (extra `zstd`) and is used only if it makes the body
 most `MAX_VALUE_BYTES`.
 """
 
-from __future__ import annotations
-
 import functools
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Rejects classes with pydantic's future-time types, whose stored rows would become invalid as time passes."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from pytikv.introspection.libraries import has_pydantic_schema, pydantic_schema

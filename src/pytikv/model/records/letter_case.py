@@ -4,8 +4,6 @@ Python's own methods learn new letters with each version of Unicode. Two process
 entries for one row, so that neither could find or delete the other's entry.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 from collections.abc import Iterable

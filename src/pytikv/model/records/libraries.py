@@ -4,8 +4,6 @@ A field may hold a record of any kind, and such a class has no adapter. `library
 types do, `kinds` registers the subclasses, so that the shared modules of `records` import none of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Protocol
 

@@ -12,8 +12,6 @@ Members of maps are matched by name. A list element is matched if it is unchange
 field, such as an `id`, is unique in the list. Positions are not used, because a position may now hold a new element.
 """
 
-from __future__ import annotations
-
 import typing
 from collections import Counter, defaultdict, deque
 from collections.abc import Collection, Set

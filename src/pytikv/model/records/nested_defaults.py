@@ -4,8 +4,6 @@ msgspec does not set a plain default when it decodes a dataclass, because Python
 the field out when it encodes that record, so the row would follow every later change of the default.
 """
 
-from __future__ import annotations
-
 import collections
 import inspect
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 No validator runs for such a record. Reading a missing or invalid field raises AttributeError.
 """
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 import typing

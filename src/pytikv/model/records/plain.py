@@ -5,8 +5,6 @@ the types of pydantic (see `kinds.pydantic`). It also sorts the maps and sets th
 values must have equal bytes.
 """
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import copy

@@ -5,8 +5,6 @@ release from before the rename changes only the name that it knows. So if the va
 newest value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Any
 

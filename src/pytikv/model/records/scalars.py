@@ -4,8 +4,6 @@ The description of a table, its keys, conditions, text files and Arrow columns a
 Names and key forms are stored, so those of an entry never change. `codec.tuples` has the forms in tuple keys.
 """
 
-from __future__ import annotations
-
 import base64
 import decimal
 import uuid

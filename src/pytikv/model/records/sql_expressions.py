@@ -1,7 +1,5 @@
 """Recognize the attributes and expressions of SQLAlchemy, which users of SQLModel write by habit. No I/O."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pytikv.introspection.libraries import sql_attribute_name

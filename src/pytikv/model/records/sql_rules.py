@@ -4,8 +4,6 @@ Neither library is imported. A class without their attributes, such as an ordina
 unknown constraint, option or column type becomes a rule of the kind "other", which no table enforces.
 """
 
-from __future__ import annotations
-
 import decimal
 import enum
 from collections.abc import Iterator, Mapping

@@ -4,8 +4,6 @@ protobuf.dev specifies the format under "Encoding". The fields keep their bytes,
 its writer has stored it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 

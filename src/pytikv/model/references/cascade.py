@@ -7,8 +7,6 @@ so cycles end. `restrict` is checked last, so a child that the same call deletes
 An expired child is deleted whatever `on_delete` says. If it stayed, an older transaction could extend its expiry.
 """
 
-from __future__ import annotations
-
 import bisect
 import collections
 import dataclasses

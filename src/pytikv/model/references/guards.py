@@ -18,8 +18,6 @@ another slot: a pessimistic one at once, and an optimistic one in its retry.
 `docs/decisions/0021-references.md` explains why this is correct.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import sys

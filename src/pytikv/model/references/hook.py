@@ -4,8 +4,6 @@ It runs only if the catalog or the declaration has a foreign key from or to the 
 foreign key unchanged needs no check: a delete of the parent finds that row, and then fails or writes it too.
 """
 
-from __future__ import annotations
-
 import collections
 import contextlib
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

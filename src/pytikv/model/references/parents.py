@@ -9,8 +9,6 @@ A serializable transaction does not add guarded parents to its read set. It does
 ReferenceViolation, because the application may act on that error.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 

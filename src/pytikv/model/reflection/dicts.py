@@ -1,7 +1,5 @@
 """Decode stored rows to dicts. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NoReturn
 

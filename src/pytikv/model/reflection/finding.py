@@ -1,7 +1,5 @@
 """Read the metadata of a table. If it has no schema or description, guess one from its catalog row and first rows."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from collections.abc import Sequence

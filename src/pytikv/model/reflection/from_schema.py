@@ -1,7 +1,5 @@
 """Convert a stored schema or a declaration to a description, and apply the schema to reflected rows. No I/O."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Mapping
 from typing import Any

@@ -4,8 +4,6 @@ They are messages of a generated class, so queries and exports treat them as tho
 values that the application gets become dicts.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping
 from typing import Any

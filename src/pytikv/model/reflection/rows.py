@@ -1,7 +1,5 @@
 """The `Rows` of a reflected table. They read like those of a declared table, and never write, not even the catalog."""
 
-from __future__ import annotations
-
 import dataclasses
 import sys
 from collections.abc import Mapping, Sequence

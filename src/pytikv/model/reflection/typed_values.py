@@ -3,8 +3,6 @@
 A value that does not match its type stays as it is stored, because inspecting such rows is one use of reflection.
 """
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import functools

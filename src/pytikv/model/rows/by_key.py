@@ -4,8 +4,6 @@ Threads and tasks can share a table. `dispatch` runs the calls in one transactio
 """
 
 # ruff: noqa: SLF001 (a read continues with the `Rows` for its database)
-from __future__ import annotations
-
 import functools
 import itertools
 import operator

@@ -1,7 +1,5 @@
 """The state of a write, and the pure functions that turn old and new rows into key-value changes. No I/O."""
 
-from __future__ import annotations
-
 import contextlib
 import operator
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence

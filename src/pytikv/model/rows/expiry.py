@@ -14,8 +14,6 @@ A sweep walks the index on the expiry time, and may already be past an entry tha
 expires very soon also stores a *late note*, which lists the entry for the next sweep.
 """
 
-from __future__ import annotations
-
 import collections
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any, Final

@@ -4,8 +4,6 @@ This happened if a class's own code or default put an int into a tuple of floats
 *former* key until `check` with `repair` moves it. Meanwhile calls find it there and change it in place.
 """
 
-from __future__ import annotations
-
 import decimal
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Write hooks, through which features such as indexes take part in writes, and the I/O that a call shares."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Awaitable, Collection, Coroutine, Iterable, Sequence
 from typing import Any

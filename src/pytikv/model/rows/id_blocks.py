@@ -1,7 +1,5 @@
 """The ids of a `Sequence`: reserve blocks of them in the database, and hand them out. See `patterns.sequence`."""
 
-from __future__ import annotations
-
 import functools
 import weakref
 from typing import Any

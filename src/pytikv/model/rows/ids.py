@@ -1,7 +1,5 @@
 """The option `ids=` of a table, which fills the last field of the key from a sequence."""
 
-from __future__ import annotations
-
 import itertools
 from typing import Protocol
 

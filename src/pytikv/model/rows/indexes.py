@@ -12,8 +12,6 @@ While a unique index is not ready, older rows may share a value, and the entry b
 other rows do not touch it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Encode the rows that a put or an update will write, with their index entries. No I/O."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import dataclasses

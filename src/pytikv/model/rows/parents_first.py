@@ -4,8 +4,6 @@ This is Tarjan's search for strongly connected components. It takes linear time,
 rows.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import Final, NamedTuple

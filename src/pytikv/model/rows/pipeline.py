@@ -4,8 +4,6 @@ All changes of a call are decided before the first one is made. If a record is r
 except for locks of a pessimistic one.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterable, Sequence
 from typing import Any

@@ -5,8 +5,6 @@ update is *plain*: it only replaces the row's value. The callers pass all other 
 raises the errors. Both paths store the same fields.
 """
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final

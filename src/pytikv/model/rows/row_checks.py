@@ -1,7 +1,5 @@
 """Evaluate the check constraints of a table on a row. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from pytikv.model.errors import CheckViolation, shown

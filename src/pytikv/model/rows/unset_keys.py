@@ -1,7 +1,5 @@
 """Refuse records whose id still has its default None, since they would overwrite each other. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`table.rows.writer`: the methods that write a table's rows. Each builds a `Write`, and runs it in the pipeline."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, cast
 

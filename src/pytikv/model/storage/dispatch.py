@@ -15,8 +15,6 @@ The functions that take a table and the name of an operation also record the cal
 `observe.tables`). While none of these is enabled, they only check a flag.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Sequence

@@ -4,8 +4,6 @@ An entry contains the encoded key of its row, so finding the row decodes nothing
 a query returns are decoded.
 """
 
-from __future__ import annotations
-
 import functools
 import itertools
 from collections.abc import Sequence

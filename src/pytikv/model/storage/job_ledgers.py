@@ -1,7 +1,5 @@
 """Create the labels, fences and ledgers for the jobs of a table. `pytikv.jobs` defines these terms."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator, Iterable
 from concurrent.futures import Executor

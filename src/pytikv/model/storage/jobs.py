@@ -5,8 +5,6 @@ a stored ledger, each step reads its part's checkpoint, processes the next pairs
 transaction. Other walks start again after an error.
 """
 
-from __future__ import annotations
-
 import functools
 import logging
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence

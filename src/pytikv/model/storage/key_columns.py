@@ -3,8 +3,6 @@
 The results equal those of `Layout` for each row, and take a third of the time. The table must pass `is_regular`.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple

@@ -3,8 +3,6 @@
 All keys here lack the head that `layout` puts before them, which names the table, the index and the shard. No I/O.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Collection, Iterable, Sequence
 from typing import Any, Final

@@ -19,8 +19,6 @@ values, since they are all that a lookup knows.
 `key_encoding` has the part of a key that follows its head and shard. Tables with text keys use `text_layout` instead.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import itertools

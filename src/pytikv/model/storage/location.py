@@ -1,7 +1,5 @@
 """Where the parts of a table are stored. `docs/reference/table-format.md` describes the keys. No I/O."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterable
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 If the executor uses other processes, the steps are pickled. So they must be methods of objects that hold no client.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools

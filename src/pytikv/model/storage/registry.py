@@ -4,8 +4,6 @@ Two tables of one name must have the same key and field groups, or neither would
 may differ, as those of two releases do.
 """
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Collection, Iterator
 from typing import Final

@@ -5,8 +5,6 @@ always belong to the values *as they are stored*, because only those are the sam
 field by field if necessary, so a row that is invalid for its class can still be replaced and deleted.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import types

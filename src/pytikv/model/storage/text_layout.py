@@ -27,8 +27,6 @@ Text keys can be ambiguous. Therefore these are refused:
 All tables of a store with the same prefix share `idx_`, so their indexes need different names, such as `user_email`.
 """
 
-from __future__ import annotations
-
 import enum
 import itertools
 from collections.abc import Collection, Sequence

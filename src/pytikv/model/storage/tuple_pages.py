@@ -3,8 +3,6 @@
 One regular expression cuts the whole page, which takes a fraction of the time of a loop over its bytes.
 """
 
-from __future__ import annotations
-
 import functools
 import operator
 import re

@@ -8,8 +8,6 @@ versions. It works on the stored fields and not on a record, so an old row need 
 A renamed field is there under all its names, with the value that a reader gets. The function may change any of them.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any

@@ -4,8 +4,6 @@ If a commit is undetermined, the step is repeated, unless it must run `exactly_o
 `lock_keys`, so that it conflicts with concurrent changes of these rows.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence

@@ -1,7 +1,5 @@
 """Build and drop the indexes of a table that no migration owns. Both can be repeated after an interruption."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pytikv.client.txn.client import AsyncTransactionClient

@@ -11,8 +11,6 @@ steps that find the same unique value conflict too, because both write the key o
   the index would refuse the writes of releases that do not declare it. The next build begins at the first row.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Sequence
 from typing import Any, Final

@@ -14,8 +14,6 @@ expects a whole check. That caller can pass on the reported position instead, wh
 problem. A resumed check lacks the sums, so it reads the row of each entry.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools

@@ -4,8 +4,6 @@ The search scans the keys, and skips the rest of each table that it recognizes. 
 tables and of other keys, not on the number of rows.
 """
 
-from __future__ import annotations
-
 import bisect
 from collections.abc import Sequence
 from typing import Final, NamedTuple

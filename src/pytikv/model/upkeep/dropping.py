@@ -13,8 +13,6 @@ A table is created by its first use, so an application that keeps using it creat
 SchemaError. A drop by a migration stops such applications instead; see `catalog.closed_tables`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Relate the stored entries of an index to the rows that should have them."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterable, Sequence
 from typing import Any

@@ -3,8 +3,6 @@
 `docs/reference/table-format.md` describes the keys.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Find out whether any row refers to a table, or to one of its rows. This needs no class."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -4,8 +4,6 @@ A drop deletes the entries in batches (`storage.jobs`), and can be interrupted a
 catalog row, so it conflicts with any change of an index's state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pytikv.client.txn.transaction import AsyncTransaction

@@ -1,7 +1,5 @@
 """Find the rows whose parent is missing, and make a link ready if there are none. Nothing here changes a row."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Count the rows of a stored table and the entries of its indexes, with their bytes. This reads all of them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 

@@ -27,8 +27,6 @@ its key, `timestamp` is the writer's start, and `hash` the first 8 bytes of the 
 `pytikv maintain` stores the sweep position only after a sweep that has deleted rows.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import functools

@@ -4,8 +4,6 @@ The count looks where the next sweep would: in the expiry index after the positi
 notes (see `sweep`). So it does not cross the entries that earlier sweeps have deleted.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pytikv.client.txn.snapshot import AsyncSnapshot

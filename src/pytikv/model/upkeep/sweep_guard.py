@@ -4,8 +4,6 @@ A restore or a copy fails if another process writes to its range. It can begin w
 of the sweep checks for it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

@@ -5,8 +5,6 @@ each other, so they leave the row as it is. Like a writer's transaction, such a 
 row shows that its work is still wanted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from typing import Any, ClassVar, Final
 

@@ -1,7 +1,5 @@
 """Delete all rows of a table with their entries, as ordinary writes do. No step leaves a row without its parent."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Sequence
 

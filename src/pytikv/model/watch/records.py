@@ -6,8 +6,6 @@ the main values, which are written with every change of a group (see the table f
 deliver are read from snapshots at the commit timestamp and just before it.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Sequence
 from itertools import pairwise, takewhile

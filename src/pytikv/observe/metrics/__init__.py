@@ -19,8 +19,6 @@ they end; `gauges` reports the state of clients at the moment of a scrape.
 * *Errors* in this package never affect a call: see `observe.telemetry`.
 """
 
-from __future__ import annotations
-
 from pytikv.errors import ConfigError
 
 try:

@@ -9,8 +9,6 @@ disappeared are written as 0. prometheus_client drops the gauges of an ended pro
 gunicorn's child_exit hook).
 """
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time

@@ -7,8 +7,6 @@ With several processes, values must go to files at once, so a cell is then prome
 (`SharedCell`).
 """
 
-from __future__ import annotations
-
 import math
 import os
 import time

@@ -10,8 +10,6 @@ can connect. Silent connections are dropped after a few seconds. A forked child 
 stays the parent's.
 """
 
-from __future__ import annotations
-
 import logging
 import socket
 import threading

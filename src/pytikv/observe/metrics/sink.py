@@ -8,8 +8,6 @@ look-ups at PD.
 child can simply create new metrics.
 """
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final

@@ -20,8 +20,6 @@ time.
 All methods of an engine are thread-safe. Sources: TiKV components/engine_traits.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager

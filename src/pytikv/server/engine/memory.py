@@ -7,8 +7,6 @@ One lock protects everything. It is held for one change or look-up at a time. Ct
 raise an exception, may end a change after any call. So a batch that was interrupted is applied again, in full.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Sequence

@@ -5,8 +5,6 @@ store is created and checked when it is opened: data of one API version cannot b
 rejected.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Open the engine of a server or an embedded store."""
 
-from __future__ import annotations
-
 from pytikv.server.engine.interface import Buffers, Engine
 from pytikv.server.engine.memory import MemoryEngine
 from pytikv.settings.disk_support import require_disk_support

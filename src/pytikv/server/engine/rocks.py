@@ -22,8 +22,6 @@ that would wait for background threads that do not exist in the child. All store
 RocksDB never starts them again, so the child cannot open another store either.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat

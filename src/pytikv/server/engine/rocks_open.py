@@ -12,8 +12,6 @@ with those before the damage (`DurableMark`):
 * Without `sync`, the store is opened in point-in-time mode, and a warning reports the loss.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import re

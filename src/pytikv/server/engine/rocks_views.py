@@ -4,8 +4,6 @@ rocksdict's snapshots cover one column family, and their iterators show the curr
 iterator keeps the state from its creation, so all cursors of a snapshot share one iterator: the `View`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """The errors that end a subscription. The functions have the names of the errors in kvproto's cdcpb."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from pytikv.proto import cdcpb_pb2 as cdcpb

@@ -6,8 +6,6 @@ stream asks for them (`subscription`). A source of writes has a `Tap` only while
 Thread-safe. One mutex protects everything here. Its holder never waits for the engine or for a stream.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections import Counter, deque
 from collections.abc import Callable, Sequence

@@ -3,8 +3,6 @@
 All regions share one tap, at the place where transactional commands write (`TxnRunner.write`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pytikv.proto import metapb_pb2 as metapb

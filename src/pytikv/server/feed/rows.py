@@ -7,8 +7,6 @@ keys are not encoded, and are skipped. A damaged record raises StorageError.
 Sources: TiKV components/cdc/src/delegate.rs, src/storage/mvcc/reader/scanner/forward.rs (DeltaEntryPolicy).
 """
 
-from __future__ import annotations
-
 import functools
 import heapq
 from collections.abc import Callable, Iterator, Sequence

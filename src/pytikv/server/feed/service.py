@@ -1,7 +1,5 @@
 """The gRPC service cdcpb.ChangeData on a store's port. Source: TiKV components/cdc/src/service.rs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from typing import Final

@@ -6,8 +6,6 @@ grow, up to the store's quota. A message leaves when everything that it shows is
 Sources: TiKV components/cdc/src/{service,endpoint}.rs.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import re

@@ -10,8 +10,6 @@ after their removal (`hub`).
 Sources: TiKV components/cdc/src/{delegate,initializer}.rs.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from typing import Final

@@ -6,8 +6,6 @@ change data are counted in the thread that runs them, under a mutex.
 Sources of names and buckets: TiKV src/server/metrics.rs, src/storage/metrics.rs, src/server/lock_manager/metrics.rs.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Awaitable, Callable

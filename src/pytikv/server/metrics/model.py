@@ -9,8 +9,6 @@ never a wrong number.
 Source of the formats: Prometheus' text format; `exponential` creates the buckets of TiKV's and PD's histograms.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from bisect import bisect_left
 from collections.abc import Iterable, Mapping

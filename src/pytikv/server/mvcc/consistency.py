@@ -10,8 +10,6 @@ them, and the next reader resolves them. For raw data in the default family, see
 Pass a snapshot. In an engine that is written to, the families would be read at different times.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 import heapq

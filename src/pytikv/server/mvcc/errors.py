@@ -10,8 +10,6 @@ libraries search them. Keys in errors are wire keys. If an action raises an erro
 Sources: TiKV src/storage/mvcc/mod.rs (the errors), src/storage/errors.rs (extract_key_error).
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 from collections.abc import Sequence

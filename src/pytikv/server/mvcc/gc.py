@@ -14,8 +14,6 @@ If a record cannot be decoded, the rest of its key is not collected. `mvcc.consi
 Source: TiKV src/storage/txn/actions/gc.rs, src/server/gc_worker/gc_worker.rs.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable
 

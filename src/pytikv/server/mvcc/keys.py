@@ -8,8 +8,6 @@ each key on disk, which no protocol shows; that byte is omitted here.
 Source: TiKV components/txn_types/src/types.rs (Key).
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Final
 

@@ -11,8 +11,6 @@ Damaged or missing data raises StorageError, which names the key.
 Sources: TiKV src/storage/mvcc/reader/{reader,mod}.rs.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 from collections.abc import Callable, Iterator, Sequence

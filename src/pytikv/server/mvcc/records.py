@@ -19,8 +19,6 @@ Decoding checks only the structure. `mvcc.consistency` checks whether timestamps
 Sources: TiKV components/txn_types/src/{lock,write,types}.rs.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 import operator

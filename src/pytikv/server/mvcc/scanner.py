@@ -11,8 +11,6 @@ counts.
 Source: TiKV src/storage/mvcc/reader/scanner/{forward,backward}.rs, src/storage/txn/store.rs (Scanner::scan).
 """
 
-from __future__ import annotations
-
 import dataclasses
 import heapq
 import itertools

@@ -7,8 +7,6 @@ other's changes.
 Used by one thread for one command. Source: TiKV src/storage/mvcc/txn.rs.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ Options of a real PD that have no effect here are accepted and logged, so that i
 Sources: PD server/config/config.go, cmd/pd-server.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from collections.abc import Mapping

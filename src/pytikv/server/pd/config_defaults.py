@@ -4,8 +4,6 @@ Strings such as ``"true"`` and ``"30m0s"`` are strings there, too. Most options 
 configuration files and API accept them, so that the same files and tools work. Source: responses of PD 9.0.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 DEFAULTS: Final[dict[str, Any]] = {

@@ -8,8 +8,6 @@ One task does both, so the scheduler needs a lock only for users' requests. Stor
 become tombstones here. Source: PD server/grpc_service.go `RegionHeartbeat`, pkg/schedule/coordinator.go.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import logging

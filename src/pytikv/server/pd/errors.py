@@ -4,8 +4,6 @@ The gRPC services report a `PdError` in the header of a normal response (`type` 
 None), depending on what a real PD does.
 """
 
-from __future__ import annotations
-
 
 class PdError(Exception):
     """An error of PD. `type` is a value of pdpb.ErrorType. None: the call fails with gRPC status UNKNOWN."""

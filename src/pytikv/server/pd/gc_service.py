@@ -8,8 +8,6 @@ the header, the old calls as failed calls, as PD does. Global barriers and watch
 Source: PD server/gc_service.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
 

@@ -6,8 +6,6 @@ header, pairs in responses have no revisions, and a deletion ignores the end of 
 be read, and keys cannot have a lease. Source: PD pkg/mcs/metastorage/server/grpc_service.go.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Sequence
 from typing import Final

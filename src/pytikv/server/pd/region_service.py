@@ -5,8 +5,6 @@ parallel lists `region_metas` and `leaders`, where a missing leader is an empty 
 Source: PD pkg/utils/grpcutil/cluster.go.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from typing import Final

@@ -4,8 +4,6 @@ PD reports an error in the header of a normal response, or as a failed call; `Pd
 GetMembers and GetClusterInfo check the cluster id first. Source: PD server/grpc_service.go.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Awaitable, Callable
 from types import CodeType

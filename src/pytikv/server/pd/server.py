@@ -11,8 +11,6 @@ Thread-safe. Methods that write to disk say so; an event loop must call them thr
 Sources: PD server/cluster, pkg/tso, pkg/id; kvproto pdpb for the messages.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 from collections import Counter

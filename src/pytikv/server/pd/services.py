@@ -7,8 +7,6 @@ is always finished. See also `gc_service`, `region_service` and `store_service`.
 keyspace_service.go.
 """
 
-from __future__ import annotations
-
 import contextlib
 
 from pytikv.proto import keyspacepb_pb2 as keyspacepb

@@ -7,8 +7,6 @@ Store limits, and most options, are stored and shown but have no effect. Thread-
 write to disk.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import logging

@@ -4,8 +4,6 @@ Stores report regions on a stream, which also carries the orders (`coordinator`)
 freely, and learns of the split from the next report. Source: PD server/grpc_service.go.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pytikv.proto import etcdserverpb_pb2 as etcdserverpb

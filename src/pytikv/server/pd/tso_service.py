@@ -9,8 +9,6 @@ stream for each timestamp). As in PD, a stream fails for a wrong cluster id and 
 requests wait for a save; others fail with RESOURCE_EXHAUSTED. Source: PD server/grpc_service.go `Tso`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pytikv.proto import pdpb_pb2 as pdpb

@@ -3,8 +3,6 @@
 Source: etcd-io/raft raft.go; Raft thesis, 3.4 and 9.6 (pre-vote).
 """
 
-from __future__ import annotations
-
 import enum
 
 from pytikv.server.raft.members import vote_result

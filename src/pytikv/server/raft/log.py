@@ -9,8 +9,6 @@ Invariants: applied <= committed <= last_index; entries up to `committed` never 
 Source: etcd-io/raft log.go, log_unstable.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pytikv.server.raft.errors import Compacted, RaftError

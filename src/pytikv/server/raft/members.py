@@ -6,8 +6,6 @@ member with any majority of the new voters, so no joint configuration is needed.
 Source: etcd-io/raft tracker/tracker.go, confchange/confchange.go, quorum/majority.go.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 from collections import deque

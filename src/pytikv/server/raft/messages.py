@@ -6,8 +6,6 @@ entry must never be changed. `NO_ID` means "no member".
 Sources: etcd-io/raft raftpb/raft.proto; kvproto eraftpb.proto.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 from collections.abc import Sequence

@@ -14,8 +14,6 @@ handles the result:
 Source: etcd-io/raft rawnode.go.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Sequence
 

@@ -3,8 +3,6 @@
 Source: etcd-io/raft raft.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pytikv.server.raft.members import Progress, ProgressState, majority

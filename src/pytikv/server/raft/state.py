@@ -7,8 +7,6 @@ forgot a vote in a crash could vote twice. A member's messages to itself take th
 Source: etcd-io/raft raft.go.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 from collections.abc import Callable

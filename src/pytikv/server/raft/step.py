@@ -3,8 +3,6 @@
 Source: etcd-io/raft raft.go (Step, stepLeader, stepCandidate, stepFollower).
 """
 
-from __future__ import annotations
-
 from pytikv.server.raft.election import Election, answer_vote, campaign, count_vote, ignores_vote
 from pytikv.server.raft.members import Progress, ProgressState
 from pytikv.server.raft.messages import NO_ID, Entry, EntryKind, Message, MessageKind, ReadState, Snapshot

@@ -6,8 +6,6 @@ the groups that it leads wake up and elect new leaders. When the store returns, 
 and update that member.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterable
 from typing import Final

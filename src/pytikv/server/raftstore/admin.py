@@ -3,8 +3,6 @@
 Source: TiKV components/raftstore/src/store/worker/pd.rs, fsm/peer.rs.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import logging
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Objects that all replicas of a store share, and the timestamps that the store gets from PD."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from collections.abc import Awaitable, Callable

@@ -8,8 +8,6 @@ A new leader begins with an empty graph, and messages can be lost. So each wait 
 Source: TiKV src/server/lock_manager/deadlock.rs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from collections import deque

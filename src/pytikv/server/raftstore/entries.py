@@ -7,8 +7,6 @@
 An empty entry has no effect. A new leader begins with such an entry.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Sequence
 from typing import Final

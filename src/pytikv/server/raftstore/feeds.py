@@ -7,8 +7,6 @@ A resolved timestamp needs a timestamp from PD and, *after* that, a confirmed le
 it commits anything, so its commits are above. The confirmation wakes a group that hibernates.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections import defaultdict
 from collections.abc import Sequence

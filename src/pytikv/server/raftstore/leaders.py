@@ -6,8 +6,6 @@ vote for the duration of an election timeout after they have heard from a leader
 that long after the request was sent (`Timing.lease_s`). While a region is in use, its lease is renewed in time.
 """
 
-from __future__ import annotations
-
 import contextlib
 import heapq
 from collections import OrderedDict

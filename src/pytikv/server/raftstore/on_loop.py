@@ -5,8 +5,6 @@ client allows that, and otherwise names the leader. A read that takes long, in a
 gets its result only if its `Serving` has not ended meanwhile; otherwise the client must retry.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from google.protobuf.message import Message

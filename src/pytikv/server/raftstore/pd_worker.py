@@ -7,8 +7,6 @@ leadership, or split.
 Source: TiKV components/raftstore/src/store/worker/pd.rs.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from typing import Final

@@ -6,8 +6,6 @@ a new leader ends the `Serving`, and the next `Serving` starts when all earlier 
 The replica runs on its store's event loop, which provides the write batches and reports when they are durable.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections import deque
 from collections.abc import Callable, Sequence

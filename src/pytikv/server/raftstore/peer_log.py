@@ -15,8 +15,6 @@ Writes go into a batch of the store, which syncs all regions at once. The log is
 have applied are removed soon.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import struct

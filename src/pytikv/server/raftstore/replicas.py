@@ -4,8 +4,6 @@ They are created by bootstrap, by a split, or by the first message of another me
 has removed them. The store remembers that, so that late messages do not create them again.
 """
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import dataclasses

@@ -4,8 +4,6 @@ A request normally runs in one step, on a `Serving` with a valid lease. Otherwis
 and `on_loop` finishes the request. `CommitGate` holds responses back until their writes are committed.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Sequence
 from typing import Any, Final

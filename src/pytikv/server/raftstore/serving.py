@@ -10,8 +10,6 @@ Reads need a *lease*: before `lease_until`, no other leader can be elected. `lea
 expired, a majority must confirm the leader again before the next read.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence

@@ -4,8 +4,6 @@ Each replica adds up what it applies. An overwritten key counts again, and the s
 leaders sometimes measure their regions (`admin`).
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterable
 

@@ -8,8 +8,6 @@ Raft log (`Arrival`). When Raft has accepted the snapshot and all of this is on 
 After a crash the installation starts again.
 """
 
-from __future__ import annotations
-
 import contextlib
 import struct
 from collections import OrderedDict

@@ -6,8 +6,6 @@
   ``GET /fault`` returns the same object.
 """
 
-from __future__ import annotations
-
 import json
 
 from pytikv.rt.interface import Runtime

@@ -8,8 +8,6 @@ that had to wait for this, and applies committed entries. Only groups with work 
 Sources: TiKV components/raftstore/src/store/fsm.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import logging
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence

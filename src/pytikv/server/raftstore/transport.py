@@ -7,8 +7,6 @@ both directions, for tests.
 Source: TiKV src/server/raft_client.rs; tikvpb.Tikv BatchRaft and Snapshot.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import logging

@@ -1,7 +1,5 @@
 """Converts Raft messages to the form in which TiKV's stores send them (`raft_serverpb.RaftMessage`)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from pytikv.proto import eraftpb_pb2 as eraftpb

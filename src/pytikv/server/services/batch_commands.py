@@ -13,8 +13,6 @@ writes of many keys run in another thread, one at a time for each stream.
 Source: TiKV src/server/service/kv.rs (batch_commands, handle_batch_commands_request), service/batch.rs.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Callable, Iterable

@@ -7,8 +7,6 @@ text: `error`, an entry of `errors`, or for scans and batch reads a pair for the
 Sources: TiKV src/server/service/kv.rs, src/storage/errors.rs.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import logging
 from collections.abc import Callable

@@ -10,8 +10,6 @@ says nothing about whether the target ran a request. A forwarded unary call pass
 Source: TiKV src/server/proxy.rs, src/server/service/kv.rs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Mapping
 from typing import Final
 

@@ -6,8 +6,6 @@ transactional commands. Reads wait until the writes that they may have seen are 
 that crash TiKV (conformance README, item 15) get an error.
 """
 
-from __future__ import annotations
-
 import functools
 import itertools
 from collections.abc import Callable, Mapping, Sequence

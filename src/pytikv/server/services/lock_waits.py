@@ -5,8 +5,6 @@ A wait ends when any thread reports the result, or at its deadline. The storage 
 are dropped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

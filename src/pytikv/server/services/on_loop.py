@@ -1,7 +1,5 @@
 """Finishes the requests of a service on an event loop: those that take time, and those that wait for the disk."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Protocol

@@ -11,8 +11,6 @@ wait for the engine's last ticket. Without `sync`, nothing waits.
 Thread-safe. Holds at most the keys of all running requests.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable, Iterator
 

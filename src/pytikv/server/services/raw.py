@@ -11,8 +11,6 @@ bounds are swapped here.
 Sources: TiKV src/server/service/kv.rs, src/storage/mod.rs, src/storage/raw/store.rs.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable, Sequence
 from typing import Any, Final

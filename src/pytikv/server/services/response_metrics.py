@@ -4,8 +4,6 @@ Commands of one message whose responses leave together took the same time: from 
 clock is read twice for each message, not for each command. Used by one event loop.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Mapping
 from typing import Final

@@ -3,8 +3,6 @@
 Other methods respond with UNIMPLEMENTED. `server.health` has the health service.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 
 from pytikv.rt.interface import Runtime

@@ -14,8 +14,6 @@ are changing is queued. KvGC, the lock observer and KvImport are UNIMPLEMENTED, 
 Sources: TiKV src/server/service/kv.rs, src/storage/mod.rs, src/storage/txn/store.rs (verify_range).
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import operator

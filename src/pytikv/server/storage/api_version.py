@@ -11,8 +11,6 @@ end a transaction, query its status, or process the locks of a region.
 Source: TiKV src/storage/mod.rs, check_api_version and check_api_version_ranges.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterable, Sequence
 from typing import Final

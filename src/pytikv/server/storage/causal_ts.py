@@ -6,8 +6,6 @@ an event loop.
 Source: TiKV components/causal_ts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from pytikv.rt.locks import mutex

@@ -21,8 +21,6 @@ Thread-safe. There are at most as many memory locks as keys in running write req
 Sources: TiKV components/concurrency_manager/src.
 """
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable, Iterable
 from typing import Final

@@ -13,8 +13,6 @@ Not thread-safe: `lock_waiting` protects the graph. The caller passes the time.
 Source: TiKV src/server/lock_manager/deadlock.rs; the order of the chain is that of a real TiKV's response.
 """
 
-from __future__ import annotations
-
 import dataclasses
 
 from pytikv.proto import deadlock_pb2 as deadlockpb

@@ -6,8 +6,6 @@ pair that stands for the whole response (batch get, scans). Nothing was written:
 Source: TiKV src/storage/errors.rs; texts from a real TiKV's responses.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from pytikv.errors import ConfigError, InvalidArgument, TikvError, UnsupportedByServer, format_key

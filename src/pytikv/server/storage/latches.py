@@ -17,8 +17,6 @@ their keys differ in the first byte.
 Source: TiKV src/storage/txn/latch.rs (which shares latches between keys with the same hash).
 """
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence

@@ -6,8 +6,6 @@ largest Raft entry, including the overhead of a Raft command.
 Source: TiKV src/storage/config.rs (max-key-size), components/raftstore config.rs (raft-entry-max-size).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

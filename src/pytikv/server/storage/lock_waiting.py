@@ -24,8 +24,6 @@ each wait.
 Sources: TiKV src/storage/lock_manager/lock_waiting_queue.rs, src/server/lock_manager/waiter_manager.rs.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 import itertools

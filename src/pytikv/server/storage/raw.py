@@ -1,7 +1,5 @@
 """The raw commands of each API mode, and the stored form of their pairs. `raw_commands` has what they share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final, NamedTuple
 

@@ -10,8 +10,6 @@ Raw reads use only the newest version, and a scan has its own snapshot, so every
 once.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from pytikv.rt.locks import mutex

@@ -16,8 +16,6 @@ Ranges are `[lower, upper)`, also for reverse scans. `within` clips a range to a
 Sources: TiKV src/storage/mod.rs (raw_*), src/storage/raw/raw_mvcc.rs. Thread-safe if the engine is.
 """
 
-from __future__ import annotations
-
 import functools
 import math
 import struct

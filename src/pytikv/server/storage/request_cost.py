@@ -10,8 +10,6 @@ because nobody waits for the response. A request that has started to write is co
 Sources: TiKV components/tracker/src/lib.rs, components/tikv_util/src/deadline.rs, src/storage/txn/scheduler.rs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -17,8 +17,6 @@ StorageError for damaged data. All other errors are in the response. Thread-safe
 Sources: TiKV src/storage/mod.rs (get_entry, batch_get, scan, scan_lock, buffer_batch_get), src/server/service/kv.rs.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import math
 from bisect import bisect_left

@@ -15,8 +15,6 @@ called from any thread. Without such a function, the waiters are woken at once.
 Thread-safe. Source: TiKV src/storage/txn/scheduler.rs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Final, Protocol

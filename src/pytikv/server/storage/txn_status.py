@@ -10,8 +10,6 @@ An entry is removed when the client reports the end of the transaction, or after
 Thread-safe. Source: TiKV src/storage/txn/txn_status_cache.rs.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from typing import Final
 

@@ -18,8 +18,6 @@ Modules: `txn_reads` (reads), `txn_writes` (changes of given keys), `txn_waits` 
 Thread-safe. Source: TiKV src/storage/mod.rs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 from collections.abc import Callable

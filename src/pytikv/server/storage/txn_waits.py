@@ -10,8 +10,6 @@ Sources: TiKV src/storage/txn/commands/acquire_pessimistic_lock{,_resumed}.rs, s
 src/storage/lock_manager/lock_wait_context.rs.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Final
 

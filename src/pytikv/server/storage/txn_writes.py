@@ -13,8 +13,6 @@ commit may overwrite.
 Sources: TiKV src/storage/txn/commands, src/storage/mod.rs (sched_txn_command), src/server/service/kv.rs.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import operator
 from collections.abc import Callable, Sequence

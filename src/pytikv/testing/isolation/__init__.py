@@ -16,8 +16,6 @@ Sources (ideas): A. Adya, Weak Consistency (MIT, 1999); K. Kingsbury and P. Alva
 A. Gotsman, Analysing Snapshot Isolation (JACM 2018).
 """
 
-from __future__ import annotations
-
 from pytikv.testing.isolation.bank import BankReport, check_bank
 from pytikv.testing.isolation.report import IsolationReport, NotIsolated, check_isolation
 from pytikv.testing.isolation.txns import Anomaly, Finding, Level, Op, OpKind, Txn, TxnHistory, TxnStatus

@@ -5,8 +5,6 @@ overdraw. If one read has a wrong total and the next read has the right total, t
 stays wrong, a write was lost or applied twice.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterable, Mapping
 

@@ -16,8 +16,6 @@ source's start is before the target's commit. Therefore, snapshot isolation allo
 row (Cerone and Gotsman 2018).
 """
 
-from __future__ import annotations
-
 import dataclasses
 from bisect import bisect_left
 from collections import deque

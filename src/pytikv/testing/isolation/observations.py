@@ -18,8 +18,6 @@ A *lost update* is also detected here: two visible transactions read the same ve
 For pessimistic transactions only locking reads count, since only these return the newest version.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 from collections import defaultdict

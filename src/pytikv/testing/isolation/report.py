@@ -1,7 +1,5 @@
 """The result of a check: the anomalies that the isolation level forbids, and those that it allows."""
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Final
 

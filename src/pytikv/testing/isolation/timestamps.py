@@ -19,8 +19,6 @@ are compared, its elements are left out; `graph` checks their order. Transaction
 checked.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from bisect import bisect_left, bisect_right
 from collections import defaultdict

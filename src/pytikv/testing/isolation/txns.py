@@ -19,8 +19,6 @@ A *locking* read (`locked`) in a pessimistic transaction first acquires the lock
 instead of the snapshot's and keeps the lock until the transaction ends.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 import itertools

@@ -3,8 +3,6 @@
 The charts load no scripts, fonts or styles.
 """
 
-from __future__ import annotations
-
 import importlib
 import math
 import re

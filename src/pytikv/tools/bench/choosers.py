@@ -13,8 +13,6 @@ Sources of the constants: YCSB core/src/main/java/site/ycsb/generator/{ZipfianGe
 SkewedLatestGenerator,HotspotIntegerGenerator}.java and Utils.java (FNV-1a, 64 bits).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, Protocol
 

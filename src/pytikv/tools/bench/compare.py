@@ -5,8 +5,6 @@ to third quartile) of both runs do not overlap, and each has at least 4 interval
 second and for P99. The P50, P99 and P99.9 of the whole run are also shown, without such a test.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import statistics
 from collections.abc import Sequence

@@ -11,8 +11,6 @@ If an open loop falls behind, tickets not taken before the end are dropped and c
 No I/O: `take` receives the time since the start. It is thread-safe, because `next` of `itertools.count` is atomic.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import math

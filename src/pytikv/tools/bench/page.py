@@ -1,7 +1,5 @@
 """Render a report as a self-contained HTML page with charts, figures, errors and settings."""
 
-from __future__ import annotations
-
 import html
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final

@@ -7,8 +7,6 @@ and retries are counted by error code. The warm-up is not included.
 The JSON form is an object with `format` "pytikv-bench/1". `from_json` reads it.
 """
 
-from __future__ import annotations
-
 import csv
 import dataclasses
 import importlib

@@ -9,8 +9,6 @@ ticket, waits for the intended time, runs the operation and appends a sample to 
 lock. Errors of the store are counted in the sample. Any other error ends the run and is raised.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

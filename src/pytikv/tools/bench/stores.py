@@ -8,8 +8,6 @@ are conflicts of transactions.
 To measure another API, extend `Store`.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Generator, Iterable, Iterator, Mapping
 from functools import partial

@@ -7,8 +7,6 @@ the end, the number of sold seats must equal the number of tickets.
 Rows and index entries are loaded as key-value pairs, together with the catalog row that marks the indexes as complete.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import random
 from collections.abc import Callable, Iterator

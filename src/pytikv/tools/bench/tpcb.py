@@ -11,8 +11,6 @@ the teller's branch. The default number of accounts is smaller than TPC-B's 100,
 Source: TPC Benchmark B, standard specification 2.0, clauses 1 and 3 (transaction profile, scaling, remote accounts).
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import random

@@ -9,8 +9,6 @@ Sources: YCSB workloads/workload{a..f} for the mixes, core/src/main/java/site/yc
 the operations do, AcknowledgedCounterGenerator.java for the numbers.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import random

@@ -4,8 +4,6 @@ The package needs the extra ``cli`` (typer, rich). Without the extra, `main` pri
 library only when they run, so that `pytikv --help` is fast. `failures` lists the exit codes.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import signal

@@ -1,7 +1,5 @@
 """The list of commands. To run a command, only its own module is imported."""
 
-from __future__ import annotations
-
 import importlib
 import warnings
 from collections.abc import Sequence

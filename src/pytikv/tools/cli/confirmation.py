@@ -1,7 +1,5 @@
 """The question that a command asks before it deletes many keys."""
 
-from __future__ import annotations
-
 import sys
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """The console of rich that all commands draw on."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from rich.console import Console, ConsoleOptions, RenderableType

@@ -5,8 +5,6 @@ reached (connection, timeout, overload, region); 4 a write with an unknown outco
 the output was closed; 143 paused by SIGTERM. With `--json`, the error is a JSON object on one line.
 """
 
-from __future__ import annotations
-
 import contextlib
 import contextvars
 import json

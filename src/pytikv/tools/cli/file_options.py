@@ -1,7 +1,5 @@
 """Options of commands that read or write files of rows."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Sequence
 from pathlib import Path

@@ -4,8 +4,6 @@ Options that several commands take together are the fields of a frozen dataclass
 one parameter, whose default is an instance. On the command line, the fields stand in the place of that parameter.
 """
 
-from __future__ import annotations
-
 import collections
 import copy
 import dataclasses

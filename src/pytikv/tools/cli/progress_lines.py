@@ -1,7 +1,5 @@
 """Progress without a terminal: a line on standard error every ten seconds, for the logs of jobs and containers."""
 
-from __future__ import annotations
-
 import json
 import sys
 import threading

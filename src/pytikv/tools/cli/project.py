@@ -1,7 +1,5 @@
 """The settings under `[tool.pytikv]` in the nearest `pyproject.toml`."""
 
-from __future__ import annotations
-
 import functools
 import os
 import re

@@ -1,7 +1,5 @@
 """`serve`, `pd-server` and `tikv-server`: run a development server, or one server of a cluster."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 import typer

@@ -1,7 +1,5 @@
 """Connect the client of a command."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytikv

@@ -3,8 +3,6 @@
 The collector searches the imported modules for cycles many times during the imports, and again at the exit.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import gc

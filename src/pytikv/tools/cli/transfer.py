@@ -1,7 +1,5 @@
 """`import` and `export`: copy rows between files and the store."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import os

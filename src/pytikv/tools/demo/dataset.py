@@ -6,8 +6,6 @@ Airports come from the package `airportsdata` (about 28,000 rows), flights from 
 scheduled departure.
 """
 
-from __future__ import annotations
-
 import csv
 import dataclasses
 import datetime

@@ -1,7 +1,5 @@
 """Latencies of one kind of operation. Every value is kept, in nanoseconds (8 bytes each)."""
 
-from __future__ import annotations
-
 import math
 import time
 from array import array

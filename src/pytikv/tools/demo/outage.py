@@ -4,8 +4,6 @@ The killed store is the leader of the region with the offers, so every booking i
 nothing about the outage: their client finds the new leader.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import time

@@ -4,8 +4,6 @@ A kind ends after its number of operations or after `STAGE_SECONDS`, so that the
 operation is one call: it may return a row, a hundred rows, the rows of a country, or a page.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import random

@@ -4,8 +4,6 @@ All results are compared with the source, and differences are reported. Counting
 complete. The rows stay in the store under `pytikv-demo/`. Flights that the queries insert are deleted again.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import random

@@ -14,8 +14,6 @@ A buyer abandons a booking after `Sale.attempts` attempts (grouped: after the cl
 `Sale.limit_s`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import itertools

@@ -8,8 +8,6 @@ ordered by day. Their index on carrier and day also contains the destination and
 can be listed from the index only.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 from typing import Final

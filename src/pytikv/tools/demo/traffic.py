@@ -9,8 +9,6 @@ Errors of the store are counted by code, and the traffic continues. It ends afte
 and waits for running calls. The keys that it writes stay under `pytikv-demo/traffic/`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import random

@@ -5,8 +5,6 @@ have. Travellers read flights of the days after it and the timetables of their c
 airports. The tables are small, so they are first split into regions.
 """
 
-from __future__ import annotations
-
 import contextlib
 import datetime
 import random

@@ -3,8 +3,6 @@
 Every finding includes the figures on which it is based, so that readers can verify it.
 """
 
-from __future__ import annotations
-
 import re
 import statistics
 from collections import Counter

@@ -6,8 +6,6 @@ and raw values from the start and the end of the data. Reading stops a second be
 results can still be reported.
 """
 
-from __future__ import annotations
-
 import contextlib
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The data that each check collects. Times are in seconds unless the name says otherwise."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pytikv.types import Timestamp

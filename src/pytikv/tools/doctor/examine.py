@@ -5,8 +5,6 @@ seconds, or more with a longer time limit. If a check times out or fails, only i
 Connections are checked first, then what PD knows, then the data, which costs most.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, NamedTuple
 

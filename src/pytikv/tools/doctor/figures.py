@@ -1,7 +1,5 @@
 """Compute and format the figures that findings show."""
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Sequence
 from typing import Final

@@ -4,8 +4,6 @@ Exit codes follow the convention of monitoring plugins: 0 if nothing is worse th
 critical findings. A check that was not possible does not change the exit code.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 from typing import Any

@@ -6,8 +6,6 @@ To keep the load on a large cluster low, at most `_REGION_PAGES` pages of region
 Sources of the endpoints: PD server/api/router.go (stores, hotspot, version); kvproto for the rest.
 """
 
-from __future__ import annotations
-
 import base64
 import dataclasses
 import datetime

@@ -1,7 +1,5 @@
 """Find the interval of region heartbeats. PD reports a region's traffic for each heartbeat, not for each second."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

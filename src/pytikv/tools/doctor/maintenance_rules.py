@@ -4,8 +4,6 @@ A finding that needs action has a `Kind`, and its advice names the command to ru
 `maintain` exports them. All thresholds are here: the alert rules only require a finding to last a while.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import shlex
 from collections.abc import Iterator, Sequence

@@ -4,8 +4,6 @@ Raw and transactional data have separate connections, because a cluster may refu
 transactions). If a connection fails, its reason is kept.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Awaitable
 from typing import Final

@@ -4,8 +4,6 @@ Each table costs some point reads, and a scan of at most `PILE` entries of its e
 read. Tables that the user has not declared are found by a search, and examined with their stored schemas.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """The key ranges that have a name, such as the rows and indexes of a table. No I/O."""
 
-from __future__ import annotations
-
 import contextlib
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Sequence

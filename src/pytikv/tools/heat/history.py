@@ -3,8 +3,6 @@
 A column keeps `MAX_BORDERS` borders. After `MAX_COLUMNS` columns, each two become one that has their mean.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import math

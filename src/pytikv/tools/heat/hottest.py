@@ -4,8 +4,6 @@ Traffic is added up by label, because the regions of a table split while it grow
 a label shows the *shape* of its traffic. The shape with the most traffic decides the advice.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 import functools

@@ -4,8 +4,6 @@ The page is `page.html` with the data as JSON. Its script inserts names and keys
 policy allows no other script and no request.
 """
 
-from __future__ import annotations
-
 import base64
 import datetime
 import functools

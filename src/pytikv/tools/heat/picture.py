@@ -3,8 +3,6 @@
 A cell's colour is that of its busiest region or bucket, so that many cool regions in one row do not look hot.
 """
 
-from __future__ import annotations
-
 import datetime
 import itertools
 import math

@@ -1,7 +1,5 @@
 """Take samples of a cluster at intervals. A sample that fails leaves a gap, except that the first one must succeed."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

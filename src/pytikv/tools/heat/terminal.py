@@ -1,7 +1,5 @@
 """Draw a recording with rich. All names are `Text`, so that none is read as markup."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

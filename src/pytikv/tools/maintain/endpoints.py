@@ -8,8 +8,6 @@ The metrics of the client's calls are left out: a garbage collection is one call
 about slow calls.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections import Counter

@@ -5,8 +5,6 @@ Only the copy that has the turn collects and sweeps. Every copy runs the checks,
 outlast a change of the turn.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools

@@ -3,8 +3,6 @@
 One task at a time changes a `Status`, and the threads of the endpoints read copies of its dicts.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple

@@ -6,8 +6,6 @@ Every dashboard has these variables: `$datasource` (a Prometheus), `$job` and `$
 or more), and `$interval` (the window of rates, at least four times the scrape interval).
 """
 
-from __future__ import annotations
-
 import dataclasses
 import re
 import tomllib

@@ -14,8 +14,6 @@ immediately, `ticket` can wait. Alerts cannot fire without their series; `TikvCl
 `TikvMaintainGone` detect missing series.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import re

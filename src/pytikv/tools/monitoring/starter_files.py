@@ -14,8 +14,6 @@ unless `force` is set. All services listen on the loopback address. Paths are re
 prometheus.yml works on the host and in a container.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import re

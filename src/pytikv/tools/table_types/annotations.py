@@ -1,7 +1,5 @@
 """Spell the types of fields as annotations. One that cannot be spelled becomes `Any`, which causes no false alarm."""
 
-from __future__ import annotations
-
 import collections
 import decimal
 import enum

@@ -28,8 +28,6 @@ them; a stream leaves `streams` when its state becomes CLOSED.
 Source: RFC 9113 sections 3.4, 5.1, 5.2, 6; CVE-2019-9512 ... 9518, CVE-2023-44487, CVE-2024-27316, CVE-2025-8671.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -5,8 +5,6 @@
 Source: RFC 9113, sections 4.1, 6 and 7.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 import struct

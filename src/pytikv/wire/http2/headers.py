@@ -10,8 +10,6 @@ about 40 bytes more per call than a dynamic table, but needs no state, and encod
 Source: RFC 7541 sections 2.3.2, 4.3, 6.2.2; RFC 9113 section 8.2 and 8.3 (which fields are malformed).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

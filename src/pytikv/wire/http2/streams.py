@@ -7,8 +7,6 @@ against `MAY_RECEIVE` and `MAY_SEND` before it changes the state.
 Source: RFC 9113, section 5.1, figure 2.
 """
 
-from __future__ import annotations
-
 import enum
 from collections import deque
 from typing import Final

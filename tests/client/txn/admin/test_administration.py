@@ -1,7 +1,5 @@
 """Garbage collection, locks, ranges, regions and versions, embedded and over the wire."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """The data at the transaction safe point is still whole, so a barrier may be set exactly there."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv import InvalidArgument, Outcome

@@ -1,7 +1,5 @@
 """Garbage collection while other clients read and write."""
 
-from __future__ import annotations
-
 import contextlib
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Whoever collects garbage, a barrier keeps its data, no commit is lost, and no read is wrong."""
 
-from __future__ import annotations
-
 import logging
 from types import SimpleNamespace
 from typing import Any

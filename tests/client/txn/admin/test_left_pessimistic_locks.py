@@ -1,7 +1,5 @@
 """Pessimistic locks of dead clients are removed, although a region-wide ResolveLock ignores them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

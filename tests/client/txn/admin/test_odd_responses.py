@@ -1,7 +1,5 @@
 """Administration with responses that pytikv's own server never gives."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest import mock
 

@@ -1,7 +1,5 @@
 """With an older TiKV, a call does what it promises or raises UnsupportedByServer."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Work on a range, region by region: concurrency, changed regions, and the first failure."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Coroutine
 from typing import Any

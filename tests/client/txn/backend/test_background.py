@@ -1,7 +1,5 @@
 """Background work: independent jobs, their limit, and the end at `close`."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Coroutine
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Each kind of KeyError becomes the right exception."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

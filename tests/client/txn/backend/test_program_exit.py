@@ -1,7 +1,5 @@
 """A program that exits without `close` finishes its background work, within a limit."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from types import SimpleNamespace

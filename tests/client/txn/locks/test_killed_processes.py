@@ -4,8 +4,6 @@
 real operating system: commits are atomic, outcomes are correct, and all waits end in time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """How readers, writers and garbage collection handle the locks of crashed and running clients."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

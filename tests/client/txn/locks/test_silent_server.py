@@ -1,7 +1,5 @@
 """Each call of a transaction client ends at its time limit if the server is suspended. The time is simulated."""
 
-from __future__ import annotations
-
 import pytikv
 from pytikv import AsyncTransactionClient
 from tests.support.round_trips import simulate

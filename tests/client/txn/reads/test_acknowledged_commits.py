@@ -1,7 +1,5 @@
 """A read sees every commit that was acknowledged before the read began, although secondary locks remain."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """`batch_scan` of snapshots and transactions."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 

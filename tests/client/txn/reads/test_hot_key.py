@@ -1,7 +1,5 @@
 """Reads of the latest value of a key that is always locked by some transaction."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

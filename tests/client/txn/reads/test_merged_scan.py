@@ -1,7 +1,5 @@
 """Scans merge snapshot pages with the transaction's writes, as in a dictionary. Later writes do not appear."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

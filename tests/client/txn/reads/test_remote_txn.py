@@ -1,7 +1,5 @@
 """The network backend with encoded messages: contexts, the fast path, lost responses, replicas, PD's safe points."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from types import SimpleNamespace
 from typing import Any

@@ -3,8 +3,6 @@
 The tests send single requests to leave the locks that a client would leave if it crashed during its commit.
 """
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import random

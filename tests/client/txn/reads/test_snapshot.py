@@ -1,7 +1,5 @@
 """Reads at a timestamp: values, locks, pages, the cache and errors."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

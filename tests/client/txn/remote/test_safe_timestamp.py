@@ -1,7 +1,5 @@
 """`safe_timestamp`: the newest timestamp that every replica can serve."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

@@ -1,7 +1,5 @@
 """A crowd that cannot all be served wastes a bounded share of attempts, and others pass it. Time is virtual."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 

@@ -1,7 +1,5 @@
 """A program that follows the advice of an error loses no update."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv.errors import WriteConflict

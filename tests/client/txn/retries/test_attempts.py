@@ -1,7 +1,5 @@
 """How often and how long a call retries, and what its last error says. In virtual time."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

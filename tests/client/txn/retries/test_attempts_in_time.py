@@ -1,7 +1,5 @@
 """Transactions are retried until the timeout of a call."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import threading

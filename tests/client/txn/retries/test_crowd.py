@@ -1,7 +1,5 @@
 """A crowd on one rule commits about as fast as one worker, and others do not notice it. Time is virtual."""
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 

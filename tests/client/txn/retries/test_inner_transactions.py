@@ -1,7 +1,5 @@
 """A retry never repeats an inner commit that made it fail, and no transaction waits forever for its own block."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars

@@ -1,7 +1,5 @@
 """A retry never takes an iterator that an earlier attempt has used up for an empty one."""
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import csv

@@ -1,7 +1,5 @@
 """The pure decisions of a retrying call: its history, its plan, and its states."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

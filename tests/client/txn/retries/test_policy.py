@@ -1,7 +1,5 @@
 """Which errors allow a retry, how many attempts there are, and how long the pauses between them take."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

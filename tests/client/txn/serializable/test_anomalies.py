@@ -4,8 +4,6 @@ Each scenario interleaves transactions on two keys, and returns whether the anom
 fails, or would have to wait for a lock, has prevented it. Source: A. Adya, Weak Consistency (MIT, 1999), section 3.2.
 """
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

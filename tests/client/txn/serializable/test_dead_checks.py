@@ -1,7 +1,5 @@
 """The locks that dead clients have left in the middle of their checks, in virtual time."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.txn_world import Fault

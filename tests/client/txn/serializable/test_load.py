@@ -1,7 +1,5 @@
 """Serializable transactions under contention, and with large reads."""
 
-from __future__ import annotations
-
 import threading
 import tracemalloc
 from concurrent.futures import ThreadPoolExecutor

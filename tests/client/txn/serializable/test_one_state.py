@@ -1,7 +1,5 @@
 """However a serializable transaction ends, its result comes from one state. Locks may have shown it a later one."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

@@ -1,7 +1,5 @@
 """The check among other clients and faults, request by request in virtual time."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv import CommitUndetermined, Outcome, ReadConflict, TikvError, WriteConflict

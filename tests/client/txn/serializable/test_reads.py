@@ -1,7 +1,5 @@
 """A serializable commit fails exactly if one of the transaction's reads would now give something else."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import itertools

@@ -1,7 +1,5 @@
 """Begins serializable transactions, and commits the writes that they may conflict with."""
 
-from __future__ import annotations
-
 
 async def put(node, pairs, **options):
     async with node.begin(**options) as txn:

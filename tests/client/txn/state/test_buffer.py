@@ -1,7 +1,5 @@
 """The write buffer compared with a dictionary: entries, stages, sizes and views."""
 
-from __future__ import annotations
-
 import random
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Random transactions of every kind, compared with a dictionary: reads, writes, inserts, savepoints."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given, settings

@@ -3,8 +3,6 @@
 The error says what is wrong and what to do, the outcome is NOT_APPLIED, and no locks are left.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -1,7 +1,5 @@
 """`batch_put` and `batch_delete` of a transaction."""
 
-from __future__ import annotations
-
 import pytest
 
 import pytikv

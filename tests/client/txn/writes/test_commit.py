@@ -1,7 +1,5 @@
 """Results and requests of commits: 2PC, async commit, 1PC, fallbacks, conflicts."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

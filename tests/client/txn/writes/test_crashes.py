@@ -1,7 +1,5 @@
 """A client crashes at each step of each kind of commit. The next reader sees all writes or none."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Heartbeats extend the locks of a running transaction, and stop with it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

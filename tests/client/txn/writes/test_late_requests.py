@@ -1,7 +1,5 @@
 """A request that seemed lost arrives after other transactions have changed the keys. The outcome stays correct."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from typing import Any

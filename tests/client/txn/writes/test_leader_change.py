@@ -3,8 +3,6 @@
 The stores come from the raw client's tests and share one real transactional storage, like replicas.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

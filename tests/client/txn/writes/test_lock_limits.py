@@ -1,7 +1,5 @@
 """No limit holds back the owner of a lock behind its waiters, and no limit hides a deadlock."""
 
-from __future__ import annotations
-
 import collections
 from concurrent.futures import ThreadPoolExecutor
 

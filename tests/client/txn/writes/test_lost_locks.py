@@ -1,7 +1,5 @@
 """A pessimistic lock is lost while the transaction continues. The commit must notice that its reads are invalid."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Transactions that begin at an earlier timestamp. Stores count the TTL of a lock from the transaction's id."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The response to a prewrite that may have committed is lost. The retry is refused or finds other regions."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The reported outcome of a commit is correct after lost responses, errors, and a cancellation at any step."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import Any

@@ -1,7 +1,5 @@
 """Pessimistic locks: values, waits, conflicts, deadlocks, fair locking and release."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

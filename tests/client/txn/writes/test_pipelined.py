@@ -1,7 +1,5 @@
 """Pipelined transactions: flushes by generation, reads of flushed data, commit and rollback by range, and errors."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

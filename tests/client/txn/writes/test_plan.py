@@ -1,7 +1,5 @@
 """How a commit is planned from the write buffer: mutations, primary, batches, TTL, protocol, requests."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Readers wait about 3 s for a commit whose client has died, and do not end one that is alive. Times are virtual."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv.client.txn.locks import decisions

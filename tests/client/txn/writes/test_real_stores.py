@@ -4,8 +4,6 @@ These tests use the blocking client, with its threads, housekeeper and connectio
 backend stops sending requests.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import random

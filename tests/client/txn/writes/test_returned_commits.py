@@ -1,7 +1,5 @@
 """A commit that has returned is seen by every later snapshot, also after locks that were granted with a conflict."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.places import EMBEDDED

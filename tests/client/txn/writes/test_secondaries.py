@@ -1,7 +1,5 @@
 """The commit of secondary keys, whose responses nobody waits for, against a server on sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Like TiKV 8.5.7, our stores find no deadlock through a key that has shared locks."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

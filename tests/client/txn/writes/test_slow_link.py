@@ -1,7 +1,5 @@
 """A reader does not end the commit of a live client, however long its writes queue on a link. Times are virtual."""
 
-from __future__ import annotations
-
 import pytest
 
 import pytikv

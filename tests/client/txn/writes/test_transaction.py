@@ -1,7 +1,5 @@
 """States, arguments, limits, reads of own writes, and savepoints of a transaction."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import gc
 from typing import Any

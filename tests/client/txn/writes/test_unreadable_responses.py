@@ -3,8 +3,6 @@
 An interceptor replaces the responses of a real server after the server has executed the request.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """A commit that may hold locks never waits for a pessimistic lock. All times are virtual."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv import KeyLocked, Outcome, TikvError, WriteConflict

@@ -1,7 +1,5 @@
 """pyarrow's JSON reader gives what the codec gives, values and errors, or leaves the page to the codec."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import decimal

@@ -1,7 +1,5 @@
 """An export as Parquet is complete or absent, and is loaded back equal."""
 
-from __future__ import annotations
-
 import itertools
 
 import pyarrow.parquet as pq

@@ -1,7 +1,5 @@
 """A table can be pickled, so that the workers of Dask or of a process pool can be given one."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import enum

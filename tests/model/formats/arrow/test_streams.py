@@ -1,7 +1,5 @@
 """`Select.arrow` returns what `iter` does, as a stream that can be read again, in any thread, or not to its end."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import dataclasses
 import gc

@@ -1,7 +1,5 @@
 """The schema follows from the class, and a value that does not fit its column is an error."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import decimal

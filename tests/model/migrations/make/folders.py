@@ -1,7 +1,5 @@
 """A folder of migrations for tests that need no store."""
 
-from __future__ import annotations
-
 import dataclasses
 import textwrap
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Generates the releases of one table: classes of all kinds, edited at any depth, with rows that all releases allow."""
 
-from __future__ import annotations
-
 import copy
 import dataclasses
 import datetime

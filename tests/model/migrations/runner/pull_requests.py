@@ -1,7 +1,5 @@
 """Generates the pull requests of a team. Each makes one small change to one of two tables, and gets its own file."""
 
-from __future__ import annotations
-
 import copy
 import dataclasses
 import itertools

@@ -1,7 +1,5 @@
 """Puts calls into one group in a known order, and reports how each ends."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 

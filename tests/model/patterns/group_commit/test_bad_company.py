@@ -1,7 +1,5 @@
 """Calls that fail, leave or conflict cost the other calls little. Time is virtual."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """Calls share commits, and each of them ends as it would have ended alone. Time is virtual."""
 
-from __future__ import annotations
-
 import contextvars
 import random
 

@@ -1,7 +1,5 @@
 """Inserts in a group need no reads of their own, and still end as they would alone. Time is virtual."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import pytest

@@ -1,7 +1,5 @@
 """Each function of a group has a transaction object of its own, as it has in `run`."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 

@@ -1,7 +1,5 @@
 """Group commits of real threads and asyncio tasks."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

@@ -1,7 +1,5 @@
 """The calls of `Log`, on each kind of store and with both runtimes."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import threading

@@ -1,7 +1,5 @@
 """The stored format of a log. `sample.json` has pairs in hexadecimal, and is never renewed."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

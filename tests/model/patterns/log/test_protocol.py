@@ -1,7 +1,5 @@
 """The order, the window and the costs of a log, in virtual time and with planned faults."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """After a pause, a call reads the catalog beside its first read, and uses that read only once the catalog is known."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv import AsyncTransactionClient

@@ -1,7 +1,5 @@
 """PD's HTTP API and the status port: the fields of real responses, TLS, and hostile requests."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import datetime

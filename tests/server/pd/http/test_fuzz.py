@@ -1,7 +1,5 @@
 """Random requests to every path of PD's HTTP API: each gets a response in JSON, and no bug in a handler shows."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import json

@@ -1,7 +1,5 @@
 """The responses of PD's HTTP API: statuses and texts that a real PD gave to the same requests."""
 
-from __future__ import annotations
-
 import asyncio
 import http.client
 import json

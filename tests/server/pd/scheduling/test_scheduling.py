@@ -1,7 +1,5 @@
 """Scheduling with a model that executes every order: the result is balanced, and regions are always valid."""
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 from collections import Counter

@@ -1,7 +1,5 @@
 """Safe points: they never fall, respect barriers, and survive a restart."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Ids stay unique after a crash, although only one id in a thousand causes a disk write."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 
 import pytest

@@ -1,7 +1,5 @@
 """The region map compared with a simple list of regions."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """The timestamp oracle: timestamps increase over clock jumps, crashes and restarts."""
 
-from __future__ import annotations
-
 import threading
 
 import pytest

@@ -10,8 +10,6 @@ of the primary, at the last prewrite of an async commit, or at the response of 1
 * In the end all locks can be resolved, and the records equal the model's versions.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import random

@@ -1,7 +1,5 @@
 """The KeyError field for each error, and the texts that old clients search for."""
 
-from __future__ import annotations
-
 import pytest
 
 from pytikv.proto import deadlock_pb2 as deadlock

@@ -1,7 +1,5 @@
 """Pessimistic and shared locks, as transcripts."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.actions_transcript import Transcript

@@ -1,7 +1,5 @@
 """Prewrite and commit, as transcripts. The conformance scenarios have the responses of real stores."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.actions_transcript import Transcript

@@ -1,7 +1,5 @@
 """Rollback, cleanup, status checks and resolving, as transcripts."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.actions_transcript import Transcript

@@ -14,8 +14,6 @@ The value has the form of a restore's record without ranges, which earlier relea
 v1 it stays out of the column family of raw data. A note never changes, and range deletes spare all notes.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import operator

@@ -4,8 +4,6 @@ A follower (`backup --follow`, `copy --follow`) receives no change event for `un
 removes the notes of the followers of its range, and a follower forwards changes only while its note exists.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from typing import Final, NamedTuple

@@ -20,8 +20,6 @@ One collecting process is enough; several do no harm.
 Sources: client-go tikv/gc.go; PD pkg/gc/gc_state_manager.go; TiDB pkg/store/gcworker (order and wait).
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import logging

@@ -13,8 +13,6 @@ has no value, so a writer that meets it later rolls it back, whatever became of 
 Sources: client-go tikv/gc.go; TiKV src/storage/mod.rs (scan_lock), src/storage/mvcc/reader/reader.rs (its limit).
 """
 
-from __future__ import annotations
-
 import dataclasses
 import logging
 from collections.abc import Iterable

@@ -7,8 +7,6 @@ other fields come from ScanLock, and are 0 if ScanLock does not return the lock.
 Source: TiKV src/storage/mvcc/reader (collect_mvcc_info), src/server/debug.
 """
 
-from __future__ import annotations
-
 import dataclasses
 
 from pytikv.client.connections.rpcs import MVCC_GET_BY_KEY, MVCC_GET_BY_START_TS

@@ -10,8 +10,6 @@ leaves notes for the readers of the range (`deletion_notes`), and stops its foll
 Sources: client-go tikv/gc.go; TiDB pkg/meta/meta.go and pkg/tablecodec (its keys).
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterable, AsyncIterator
 from functools import partial

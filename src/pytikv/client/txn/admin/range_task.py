@@ -10,8 +10,6 @@ the keys. `progress` is valid at any time, also after a failure: continue at its
 Source: client-go txnkv/rangetask/range_task.go.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Awaitable, Callable
 from functools import partial

@@ -7,8 +7,6 @@ An embedded store has no regions, so nothing happens.
 Source: client-go tikv/split_region.go.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from functools import partial

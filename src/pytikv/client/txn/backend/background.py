@@ -20,8 +20,6 @@ waits for the jobs of its open blocking clients too, but only for `EXIT_S` in al
 Thread-safe: the blocking client submits from any thread.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import math

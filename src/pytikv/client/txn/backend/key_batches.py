@@ -3,8 +3,6 @@
 A request without keys is never sent, because a real store crashes on such a request.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final
 

@@ -10,8 +10,6 @@ the outcome.
 Source: TiKV src/storage/errors.rs, extract_key_error.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ At run time it is a plain dict, because every commit looks into it. Each key say
 class, whose value is an instance, or a `Slot`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, Protocol, cast, overload
 

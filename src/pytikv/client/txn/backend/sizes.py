@@ -1,7 +1,5 @@
 """Divides the keys of a transaction into requests of a limited size. Pure."""
 
-from __future__ import annotations
-
 import itertools
 from bisect import bisect_left
 from collections.abc import Callable, Sequence

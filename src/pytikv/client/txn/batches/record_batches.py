@@ -39,8 +39,6 @@ A batch is not one transaction: readers may see some records before others. To w
 The client knows tables only as `TableLike`, which `pytikv.model.Table` satisfies.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import operator
 from collections import Counter, defaultdict

@@ -4,8 +4,6 @@ An ordered watch holds all changes of a transaction in memory, each with its key
 deleting a large value counts as much as writing it.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pytikv.client.txn.state.buffer import MUST_NOT_EXIST, UNCHANGED, UNWRITTEN

@@ -2,8 +2,6 @@
 #   Snapshot from client/txn/snapshot.py:AsyncSnapshot
 """The blocking snapshot. Each method runs the coroutine of its asyncio version in the calling thread."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from pytikv.client.blocking_base import listed

@@ -2,8 +2,6 @@
 #   Transaction from client/txn/transaction.py:AsyncTransaction
 """The blocking transaction. Each method runs the coroutine of its asyncio version in the calling thread."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from threading import get_ident
 from types import TracebackType

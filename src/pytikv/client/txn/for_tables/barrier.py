@@ -7,8 +7,6 @@ Older Go clients collect garbage without regard to barriers, and a renewal can f
 safe point, and raises SnapshotTooOld if the reads may have missed data.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import uuid

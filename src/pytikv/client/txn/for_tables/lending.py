@@ -5,8 +5,6 @@ it gets a transaction object of its own, a *loan*, which ends with the function.
 the buffer, the reads and the conditions.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 from collections.abc import Awaitable, Callable, Collection, Iterable

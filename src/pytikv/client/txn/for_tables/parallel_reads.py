@@ -4,8 +4,6 @@ A transaction runs one operation at a time. So these reads do not take its token
 for all its jobs. The reads see the writes that the transaction had made when the `ParallelReads` was created.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from typing import Any

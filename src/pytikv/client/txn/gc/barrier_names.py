@@ -4,8 +4,6 @@ PD has one list of barriers for all keyspaces, and the same program often runs i
 user gives is stored as `NAME@KEYSPACE`. A keyspace's name has no `@`, so two such names never collide.
 """
 
-from __future__ import annotations
-
 
 class StoredName(str):
     """A barrier's name exactly as PD stores it. The names of pytikv's own barriers are unique in the cluster."""

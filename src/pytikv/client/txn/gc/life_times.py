@@ -6,8 +6,6 @@ time. So a restarted collector moves the barrier of its predecessor, a collector
 it, and `doctor` can distinguish it from a forgotten barrier.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import re

@@ -21,8 +21,6 @@ Sources: pd server/gc_service.go, pkg/gc/gc_state_manager.go, pkg/gc/safepoint.g
 tikv/gc.go, tikv/split_region.go.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence

@@ -15,8 +15,6 @@ both clocks goes unnoticed.
 Source of the periods: client-go tikv/kv.go, tikv/safepoint.go.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable

@@ -24,8 +24,6 @@ at the largest min_commit_ts. A lock without the async commit flag shows that th
 Source of the rules: client-go txnkv/txnlock/lock_resolver.go; TiKV src/storage/txn/actions/check_txn_status.rs.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 from collections.abc import Callable, Iterable, Sequence

@@ -11,8 +11,6 @@ Identical requests at the same time are sent once (`client.connections.shared_lo
 Source: client-go txnkv/txnlock/lock_resolver.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Hashable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final

@@ -25,8 +25,6 @@ caller's deadline limits everything.
 Source of the protocol: client-go txnkv/txnlock/lock_resolver.go.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial

@@ -3,8 +3,6 @@
 The caller holds the transaction's token (`state.lifecycle`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pytikv.client.pages import Pages

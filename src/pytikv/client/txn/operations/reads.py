@@ -7,8 +7,6 @@ A serializable transaction notes here what it reads from the stores (`serializab
 The caller has checked the arguments, and holds the transaction's token (`state.lifecycle`).
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence

@@ -6,8 +6,6 @@ savepoints check the write. After that, a pipelined transaction may send the buf
 The caller has checked the arguments, and holds the transaction's token (`state.lifecycle`).
 """
 
-from __future__ import annotations
-
 import sys
 import warnings
 from collections.abc import Container, Mapping, Sequence

@@ -10,8 +10,6 @@ scan needs it.
 Snapshot and view are fixed when the scan begins. Writes during the scan appear in the next scan.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import deque
 from typing import Final

@@ -5,8 +5,6 @@ Restored pairs get new commit timestamps, and their values may be older than tho
 here whether that has happened to their keys.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import AsyncIterable, Iterable, Sequence

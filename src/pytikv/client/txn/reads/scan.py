@@ -12,8 +12,6 @@ In API v1 a reverse scan cannot ask for "up to the last key", so it starts at a 
 Source: client-go txnkv/txnsnapshot/scan.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import compress
 from typing import Any

@@ -16,8 +16,6 @@ next read costs only its request.
 Reads change nothing, so the outcome of every error is NOT_APPLIED, even if resolving a lock failed halfway.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial

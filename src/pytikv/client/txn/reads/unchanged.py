@@ -5,8 +5,6 @@ range delete or a deletion that garbage collection has removed, so the keys are 
 the newest value of a key, so unlike other reads, this one may use a timestamp below the safe point.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

@@ -13,8 +13,6 @@ enters the backlog only while wasted attempts keep arriving, and only until a su
 queue. If the backlog turns out to have such calls, its batches follow each other without pauses for a while.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import heapq

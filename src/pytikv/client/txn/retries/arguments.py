@@ -1,7 +1,5 @@
 """The arguments of `run`, whose keywords are options and never reach the function. No I/O."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence

@@ -12,8 +12,6 @@ their transactions: the inner transactions that they committed (`state.nesting`)
 (`calls.iterators`).
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Container, Sequence
 from functools import partial

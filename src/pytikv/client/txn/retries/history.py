@@ -4,8 +4,6 @@ Suppose that an order writes `counter` and `invoice/7`, and that its retry write
 attempts conflict on their invoice. Only `counter` is *recurring*, so that is the key to wait for and to lock.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 from types import MappingProxyType
 from typing import Final, NamedTuple

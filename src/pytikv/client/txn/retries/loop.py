@@ -1,7 +1,5 @@
 """The loop of `run` for asyncio, which the library's own transactions use too. The blocking client has its own."""
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from typing import Any, Final, Protocol

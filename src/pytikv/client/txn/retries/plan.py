@@ -20,8 +20,6 @@ A call in its turn delays its waiters too, so it shares `LOCK_AFTER_S` and `STAR
 keep its turn ahead of an urgent waiter, unless it is urgent itself.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import Final, NamedTuple

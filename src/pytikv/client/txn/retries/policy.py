@@ -5,8 +5,6 @@ A pause is random, up to a limit that doubles from `BASE_S` to `CAP_S`, so that 
 again. The `plan` of a retry may shorten the pause or leave it out.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final, NamedTuple
 

@@ -5,8 +5,6 @@ all its keys at once, or switches to the queue of a key that is busy. Keys with 
 same moment, so after too many switches the call takes its keys one by one, in ascending order.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import math
 from typing import Final

@@ -1,7 +1,5 @@
 """A call that has had a conflict: it carries out each plan, and holds the turn and the retry locks of its attempt."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Collection, Sequence
 

@@ -1,7 +1,5 @@
 """What the calls of one client share: the wait queues, and the range lock keys under which they queue for ranges."""
 
-from __future__ import annotations
-
 import itertools
 import weakref
 from collections.abc import Collection, Sequence

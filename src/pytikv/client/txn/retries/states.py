@@ -6,8 +6,6 @@ A failed attempt leads back to BACKING_OFF, and a wait that ends without a turn 
 transaction needs no wait queue, so on the way to its locks it gets an empty turn at once, for which nobody waits.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Mapping
 from typing import Final

@@ -13,8 +13,6 @@ that order has lasted. So quick calls can all pass a slow one, and yet no wait b
 Any number of threads and tasks may share the queues.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 import operator

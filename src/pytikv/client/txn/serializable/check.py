@@ -9,8 +9,6 @@ The requests are ordinary gets and scans. They name the transaction in `resolved
 below its own locks.
 """
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import dataclasses

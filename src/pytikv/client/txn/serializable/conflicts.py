@@ -1,7 +1,5 @@
 """The errors for reads that no longer hold. No I/O."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from pytikv.client.txn.serializable.read_ranges import ReadRange

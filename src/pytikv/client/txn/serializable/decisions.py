@@ -11,8 +11,6 @@ check waits for one owner no longer than a commit should take. Giving up costs l
 key that the transaction has read.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, Container, Iterable, Sequence
 from typing import Final, NamedTuple

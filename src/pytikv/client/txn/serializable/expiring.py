@@ -1,7 +1,5 @@
 """The commit condition of a transaction that has read a value with an expiry, such as a row with a TTL."""
 
-from __future__ import annotations
-
 import dataclasses
 
 from pytikv.client.txn.backend.interface import TxnBackend

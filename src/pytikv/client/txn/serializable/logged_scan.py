@@ -5,8 +5,6 @@ when the caller learns that no pair is left in it. So a scan that reached its li
 pairs and the gaps before them.
 """
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Sequence
 from typing import Final

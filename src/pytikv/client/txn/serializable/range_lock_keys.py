@@ -7,8 +7,6 @@ The key lies at the start of its range, so it is usually in a region that the co
 If a release changed how the key is derived, its retries would no longer queue with those of other releases.
 """
 
-from __future__ import annotations
-
 import zlib
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence

@@ -15,8 +15,6 @@ each key that was read individually takes some.
 A page omits a range that another page has covered only if that other page is certain to be checked.
 """
 
-from __future__ import annotations
-
 import collections
 import operator
 import weakref

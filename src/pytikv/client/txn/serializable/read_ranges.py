@@ -4,8 +4,6 @@ Keys are user keys, and an empty end means no limit. Large results are kept as d
 sum of checksums, such as TiKV's own, misses two values that swap places.
 """
 
-from __future__ import annotations
-
 import itertools
 import marshal
 import operator

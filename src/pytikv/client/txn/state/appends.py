@@ -15,8 +15,6 @@ and a transaction that may commit later than that after its stamp also writes a 
 In the write buffer an entry has the stamp 0, so that savepoints, limits and flushes treat it like any other write.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -24,8 +24,6 @@ The largest key, 65,535 bytes, is that of client-go's buffer; stores refuse shor
 Source of the flags: client-go kv/keyflags.go, internal/unionstore/memdb_art.go. For one task at a time.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import sys

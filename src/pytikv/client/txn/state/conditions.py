@@ -5,8 +5,6 @@ hold. Async commit and 1PC get that limit as `max_commit_ts`. 2PC has its timest
 the conditions that have run out. Source of the method: TiDB's schema lease (client-go txnkv/transaction/2pc.go).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, Protocol
 

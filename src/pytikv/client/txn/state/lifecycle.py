@@ -11,8 +11,6 @@ does, wait in the order of their calls. But a task keeps the token between calls
 list, because `pop` is atomic for threads too.
 """
 
-from __future__ import annotations
-
 import collections
 import enum
 from types import TracebackType

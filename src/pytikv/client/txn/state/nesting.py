@@ -10,8 +10,6 @@ right for an audit row, and for a helper that creates a missing row. Two rules a
   store the same value again if the outer transaction only reads the key, because that changes nothing.
 """
 
-from __future__ import annotations
-
 import itertools
 import threading
 import warnings

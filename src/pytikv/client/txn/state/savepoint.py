@@ -10,8 +10,6 @@ Each block has a stage of the buffer. Stages form a stack, but the blocks of sev
 * A task that is started inside a block belongs to it, and its writes after the block has failed are refused.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Sequence
 from contextvars import ContextVar

@@ -4,8 +4,6 @@ A task keeps the token until it ends or awaits something other than the transact
 its read and its write, just as with an embedded store in memory, whose calls never suspend a task.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

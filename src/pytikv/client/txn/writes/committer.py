@@ -23,8 +23,6 @@ The call's deadline limits everything. Elapsed time comes from the monotonic clo
 Sources: client-go txnkv/transaction/2pc.go, commit.go, txn.go.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import logging
 import math

@@ -3,8 +3,6 @@
 After the preliminary checks, an embedded store may commit directly. Otherwise a `Committer` runs the protocol.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import math
 from collections.abc import Collection, Iterable, Mapping, Sequence

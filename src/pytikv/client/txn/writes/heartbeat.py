@@ -17,8 +17,6 @@ readers need not wait.
 Source: client-go txnkv/transaction/2pc.go (ttlManager). Thread-safe.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import logging
 from collections.abc import Callable, Coroutine

@@ -35,8 +35,6 @@ Sources: client-go txnkv/transaction/pessimistic.go; TiKV src/storage/txn/action
 task at a time.
 """
 
-from __future__ import annotations
-
 import enum
 import math
 from collections.abc import Iterable, KeysView, Sequence

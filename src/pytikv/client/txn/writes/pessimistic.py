@@ -18,8 +18,6 @@ Sources: client-go txnkv/transaction/pessimistic.go, txn.go (LockKeys); TiKV src
 acquire_pessimistic_lock.rs. For one task at a time.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from collections.abc import Sequence

@@ -22,8 +22,6 @@ Sources: client-go txnkv/transaction/pipelined_flush.go, internal/unionstore/pip
 waits for its flush, so there is at most one buffer in memory. For one task at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import Any, Final

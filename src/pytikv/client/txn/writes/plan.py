@@ -30,8 +30,6 @@ async commit: readers complete such a transaction if they find all its locks, an
 Sources: client-go txnkv/transaction/2pc.go and prewrite.go.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import math

@@ -25,8 +25,6 @@ Sources: client-go txnkv/transaction/prewrite.go. Difference: if one batch was r
 even if the response to another batch was lost. client-go reports every lost response as undetermined.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any

@@ -21,8 +21,6 @@ in vain asks just before the next window, because a store serves its queue in th
 The locks have no heartbeat, so those of a dead or stuck client expire after `TTL_MS`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import itertools

@@ -5,8 +5,6 @@ application may have given up because of a state that never existed. It then get
 result, and `run` retries it.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import Final
 

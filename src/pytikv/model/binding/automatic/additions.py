@@ -1,7 +1,5 @@
 """Extend an automatic schema by the fields and indexes that a class adds. No I/O."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 from collections.abc import Collection, Mapping

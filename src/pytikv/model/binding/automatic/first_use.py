@@ -1,7 +1,5 @@
 """Store the automatic schema of a table before a write, and bind classes to it."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import itertools

@@ -7,8 +7,6 @@ describes the members `memory`, `facts`, `versions`, `noted` and `renamed` of th
 The checks yield error messages, which say what differs and then what to do.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 import json

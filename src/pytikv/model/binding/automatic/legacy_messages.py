@@ -1,7 +1,5 @@
 """Compare the schema of a protobuf table with its legacy description and with its rows. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 

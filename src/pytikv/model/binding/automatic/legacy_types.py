@@ -4,8 +4,6 @@ A description defines its records beside its fields, and a schema where they are
 each record becomes `ANY_RECORD`, and the fields of paired records are compared one by one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Read the rows of a query as Arrow batches."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 

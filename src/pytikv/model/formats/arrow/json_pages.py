@@ -5,8 +5,6 @@ decoded here only if the class runs no code when it is read, every value has the
 is in the form that the codec writes. Any other page is left to the codec, which also raises the errors.
 """
 
-from __future__ import annotations
-
 import decimal
 import json
 import threading

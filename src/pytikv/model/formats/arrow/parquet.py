@@ -1,7 +1,5 @@
 """Write the batches of an export as Parquet files. Memory is limited to one row group for each open file."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import shutil

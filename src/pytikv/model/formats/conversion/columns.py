@@ -4,8 +4,6 @@ A chunk is converted column by column, which is fast. If a cell is unusual or in
 converted one by one instead, so that the error can name its row.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence

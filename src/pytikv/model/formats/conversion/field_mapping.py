@@ -5,8 +5,6 @@ application, with old field names and row versions. The readers record all this 
 it to prevent data loss.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence

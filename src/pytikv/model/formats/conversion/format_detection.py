@@ -4,8 +4,6 @@ A file is scanned before its values are converted. A stream cannot be scanned in
 parsed on its own, and the load stops as soon as a later value shows that an earlier one was misread.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The errors for a row whose names do not match the fields of its table. The command line rewords them."""
 
-from __future__ import annotations
-
 from pytikv.errors import InvalidArgument
 
 

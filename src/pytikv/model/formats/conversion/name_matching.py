@@ -4,8 +4,6 @@ This runs after exact names and aliases have been matched, and only if a require
 would be dropped. A loose match is a guess, so it never overrides a name in `drop_columns`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final
 

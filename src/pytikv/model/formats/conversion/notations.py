@@ -4,8 +4,6 @@
 of a column. An invalid string raises ValueError, whose message names the accepted notations.
 """
 
-from __future__ import annotations
-
 import decimal
 import re
 import unicodedata

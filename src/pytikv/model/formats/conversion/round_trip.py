@@ -1,7 +1,5 @@
 """Check that exported rows would load back as the same records. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Apply the `time_zone` option of a load to the naive datetimes in its records, at any depth. No I/O."""
 
-from __future__ import annotations
-
 import copy
 import typing
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

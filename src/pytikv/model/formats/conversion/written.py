@@ -1,7 +1,5 @@
 """The result type of the file writers of an export. It is separate so that text and Parquet writers can share it."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

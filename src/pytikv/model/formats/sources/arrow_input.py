@@ -3,8 +3,6 @@
 A value that Python cannot hold, such as a time with nanoseconds, becomes `Unreadable`. It is never rounded.
 """
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import datetime

@@ -4,8 +4,6 @@ Detecting the dialect and the value formats each takes a pass over the whole fil
 parsing them, but skipping lines does not. A bookmark saves both costs.
 """
 
-from __future__ import annotations
-
 import collections
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple

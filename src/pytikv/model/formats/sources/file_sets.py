@@ -12,8 +12,6 @@ has processed, including bad rows. `JobPart.notes` has these entries:
 * `left_out`: the source columns that matched no field.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import itertools

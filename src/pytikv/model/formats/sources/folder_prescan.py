@@ -5,8 +5,6 @@ Each file is read as it would be alone. The load also stops if its neighbours' n
 A file that cannot be read is skipped here. The load reports the error when it reaches that file.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Iterable, Iterator, Sequence

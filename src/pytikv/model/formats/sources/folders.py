@@ -4,8 +4,6 @@ Hive, Spark, pandas, Polars and DuckDB write the rows of each value of a column 
 of them leave the column out of the files. Names and values are percent-encoded.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

@@ -1,7 +1,5 @@
 """Add partition columns, from folder names such as `country=NO`, to the rows of text files and sheets. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

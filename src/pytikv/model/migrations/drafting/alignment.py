@@ -1,7 +1,5 @@
 """Match a class's nested records with those of a schema, so that renaming a nested class needs no migration."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Mapping
 

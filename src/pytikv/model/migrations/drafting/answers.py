@@ -1,7 +1,5 @@
 """The renames, drops and values that the user must give `make`, because the classes do not show them. No I/O."""
 
-from __future__ import annotations
-
 import contextlib
 import datetime
 import decimal

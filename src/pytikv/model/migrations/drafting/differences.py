@@ -1,7 +1,5 @@
 """The steps that lead from the schemas of a folder to those of the declared tables. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 

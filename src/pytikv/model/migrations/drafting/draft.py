@@ -1,7 +1,5 @@
 """The steps of the next migration, and the order in which its file lists them. No I/O."""
 
-from __future__ import annotations
-
 import enum
 import re
 import textwrap

@@ -1,7 +1,5 @@
 """Find the steps that give a schema the fields of its classes, at any depth. No I/O."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Merge the declarations that several services have for one table. No I/O."""
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 from collections.abc import Collection, Mapping

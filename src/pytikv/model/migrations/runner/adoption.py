@@ -5,8 +5,6 @@ always keep them complete, so the rows are read too, before the schema is enforc
 rows again, after the last writer with an earlier version has stopped.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import functools

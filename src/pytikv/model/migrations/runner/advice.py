@@ -1,7 +1,5 @@
 """Warnings and advice about steps that may be right, but need a second look. No I/O."""
 
-from __future__ import annotations
-
 import datetime
 import itertools
 from collections.abc import Iterator, Sequence

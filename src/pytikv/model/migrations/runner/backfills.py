@@ -4,8 +4,6 @@ The job is identified by the function's name, and not by its code. So a correcte
 the failed one has not reached.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import re

@@ -4,8 +4,6 @@ A migration must work with both kinds of client. So a plain function always gets
 function an asyncio client. Both are views of the caller's client, so that closing them has no effect.
 """
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 from collections.abc import Awaitable, Iterator

@@ -4,8 +4,6 @@ The schema defines the indexes and references, and the catalog row has their sta
 once. In an existing table, `work` builds or validates them first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from pytikv.client.txn.for_tables.access import write_all

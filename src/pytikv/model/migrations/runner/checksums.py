@@ -6,8 +6,6 @@ A data migration stores one value for each batch of rows, with 8 bytes for each 
 timestamp from `StoppedRun.steps` in 16 hex digits, and the key of the batch's last row, among the table's job keys.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 A stored schema ignores the versions of its rows, so after an adoption nothing would convert these rows any more.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pytikv.model.binding.automatic.legacy import MIGRATE_POSITION, LegacyMetadata, migrated_version, upgraded_version

@@ -3,8 +3,6 @@
 The process need not run the deployed release, and may have unrelated tables. So a difference is only a warning.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final

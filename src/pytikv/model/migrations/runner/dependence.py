@@ -8,8 +8,6 @@ Only data migrations, adoptions, expiry and reused numbers of an enum need speci
 effects.
 """
 
-from __future__ import annotations
-
 import bisect
 import contextlib
 import itertools

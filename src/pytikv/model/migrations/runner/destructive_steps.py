@@ -6,8 +6,6 @@ releases: the first writes both fields and backfills, the second reads the new f
 `apply` refuses what looks like a conversion in fewer releases.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Refuse a plain `apply` of a migration that needs downtime, and compare declared tables with the migrations."""
 
-from __future__ import annotations
-
 import datetime
 import functools
 from collections.abc import Container, Iterable, Mapping, Sequence

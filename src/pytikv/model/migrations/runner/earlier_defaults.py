@@ -1,7 +1,5 @@
 """Find the rows that lack a field, and would read another value in it after an adoption than before. No I/O."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Mapping
 from typing import Any, Final

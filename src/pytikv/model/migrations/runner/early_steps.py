@@ -9,8 +9,6 @@ marked as applied. `apply` marks these migrations in one commit after the last e
 interrupted one finds the same steps, and the `apply` of a release in between marks them before that release runs.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections import defaultdict
 from collections.abc import Iterable, Sequence

@@ -7,8 +7,6 @@
 A step that needs no work on the rows is completed at once. Consecutive steps of that kind share one transaction.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections import defaultdict
 from collections.abc import Callable, Mapping

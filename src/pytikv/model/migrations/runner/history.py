@@ -1,7 +1,5 @@
 """Refuse a folder whose migrations contradict what the database has recorded. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from pytikv.model.errors import SchemaError

@@ -4,8 +4,6 @@ The lock only saves work. A runner that has lost it, for example while it was su
 changes commits only if the database still has the state from which the change was computed.
 """
 
-from __future__ import annotations
-
 import operator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """One call of `apply` or `finish`: read the state, plan, do the first tasks, and again until nothing is left."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools

@@ -1,7 +1,5 @@
 """Check that the parent of a reference exists. It may belong to another folder, or have no migrations."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from pytikv.client.txn.client import AsyncTransactionClient

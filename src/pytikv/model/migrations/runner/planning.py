@@ -4,8 +4,6 @@ A plan depends on nothing else, so resuming an interrupted call needs no special
 long as only its own progress changes the state.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from collections import defaultdict

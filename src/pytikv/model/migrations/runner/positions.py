@@ -4,8 +4,6 @@ Steps are recorded by their keys, and not by their indexes. So only the position
 runner sees one sequence of migrations.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Collection, Mapping, Sequence
 

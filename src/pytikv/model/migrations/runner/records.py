@@ -20,8 +20,6 @@ During `apply --stopped`, each table also has a `StoppedRun` at `stopped` among 
 `steps`. It has its own key because pytikv 0.6.0 refuses or drops unknown members of the other records.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 from collections.abc import Callable, Mapping, Sequence

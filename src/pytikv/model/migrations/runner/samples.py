@@ -1,7 +1,5 @@
 """Test the declared classes on the first rows of their tables, to find problems that no migration shows."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The jobs of migrations that work on stored values: check all rows against a schema, and purge dropped fields."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """A `Table` built from a stored schema without the application's class, for the steps of migrations."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pytikv.model.binding.binding import rows_of

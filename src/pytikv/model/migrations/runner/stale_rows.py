@@ -1,7 +1,5 @@
 """Keep a resumed `apply --stopped` from trusting rows that were written after their conversion."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import AsyncIterator, Collection, Sequence
 

@@ -1,7 +1,5 @@
 """The migration records and schemas of a folder's tables at one moment, as an immutable value. No I/O."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Mapping
 from typing import Any

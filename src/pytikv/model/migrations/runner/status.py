@@ -1,7 +1,5 @@
 """The status of steps and migrations, as `Migrations` returns it. No I/O."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterable
 from typing import Final

@@ -6,8 +6,6 @@ table, and every data migration of the run stores `checksums` of the rows that i
 them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import Final
 

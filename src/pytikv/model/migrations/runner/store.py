@@ -1,7 +1,5 @@
 """Read the `State` from the database, and commit a new one."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Mapping
 from typing import Final

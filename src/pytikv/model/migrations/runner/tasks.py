@@ -1,7 +1,5 @@
 """Tasks: the steps of a folder's migrations, and the runner's own work between them. No I/O."""
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 from collections import Counter, defaultdict

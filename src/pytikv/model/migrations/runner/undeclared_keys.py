@@ -1,7 +1,5 @@
 """Find the entries of decoded values that their record types do not declare, at any depth. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 

@@ -7,8 +7,6 @@ Each converted row stores its new version, so a repeated call skips it. Rows wit
 the position of the unfinished `migrate` says which are left, and each transaction advances that position.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Mapping, Sequence
 

@@ -4,8 +4,6 @@ It accesses each table through a class generated from the stored schema. Its cat
 been replaced, which stops a runner that another runner has overtaken.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterable
 from typing import Final

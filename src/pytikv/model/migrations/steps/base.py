@@ -7,8 +7,6 @@ A step changes the schema of its table in up to three stages:
     apply       the step is done. If rows break the rule, the runner restores the earlier schema instead
 """
 
-from __future__ import annotations
-
 import abc
 import copy
 import enum

@@ -1,7 +1,5 @@
 """Decide whether the order of two steps matters. No I/O."""
 
-from __future__ import annotations
-
 from pytikv.model.migrations.steps.base import MigrationStep, Subject
 from pytikv.model.migrations.steps.data import Backfill
 from pytikv.model.migrations.steps.fields import AddField

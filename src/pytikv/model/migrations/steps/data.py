@@ -1,7 +1,5 @@
 """Data migrations, which call a function of the migration file, and the step that cancels them. No I/O."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Self

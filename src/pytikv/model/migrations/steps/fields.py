@@ -1,7 +1,5 @@
 """The steps that add, change and drop fields, at any depth; see `schema.definition.paths`. No I/O."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import json

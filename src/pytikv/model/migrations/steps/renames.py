@@ -1,7 +1,5 @@
 """The steps of a rename: one gives a field its new name, and the other later retires the old name. No I/O."""
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The steps that add and drop indexes and checks. No I/O."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Mapping
 from typing import Any, Self

@@ -1,7 +1,5 @@
 """`GroupCommit`, with the caller's side of each call (`Call`) and the background task of a queue (`Committer`)."""
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import contextvars

@@ -11,8 +11,6 @@ The oldest calls go first. But while calls are timing out, the newest go first, 
 would dissolve its group.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 import math

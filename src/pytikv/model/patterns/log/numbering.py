@@ -5,8 +5,6 @@ has brought precede all that this cluster has appended since, whatever their sta
 without being read, they are in several queues, perhaps also in this cluster's. Only their stamps can order those.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple

@@ -1,8 +1,6 @@
 # `make generate` writes the blocking overloads in this file, each from the asyncio overload below it.
 """`Log` and its followers. `numbering` gives the numbers that they read."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import AsyncIterator, Coroutine, Iterator

@@ -3,8 +3,6 @@
 `running.accumulation` computes them, and `running.grouping` reads the rows.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import decimal
 import itertools

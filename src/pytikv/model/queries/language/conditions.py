@@ -5,8 +5,6 @@ value. So `~(c.age < 18)` finds the rows without an age, and `c.age >= 18` does 
 nor greater than a number in the same field. `leaves` has the conditions on a single field.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Conditions that compare two values of one row, such as `c.start < c.end`. They are always filters. No I/O."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterable
 from typing import Any

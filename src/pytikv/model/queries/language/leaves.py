@@ -4,8 +4,6 @@
 type of their field.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import decimal

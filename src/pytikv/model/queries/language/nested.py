@@ -4,8 +4,6 @@ A nested value that a row lacks is None, also if the field itself is None. These
 contains the value.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterable, Sequence
 

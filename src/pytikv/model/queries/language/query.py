@@ -1,7 +1,5 @@
 """A query as one immutable value. `Select` makes it, and the planner reads it. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 

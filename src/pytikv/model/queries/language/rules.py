@@ -11,8 +11,6 @@ gains a divergent rule.
 
 # ruff: noqa: SLF001 (the members of columns are hidden only from users)
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import dataclasses

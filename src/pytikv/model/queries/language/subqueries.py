@@ -7,8 +7,6 @@ A None among the values never adds a row to the outermost query. So it is left o
 excludes the rows that have None. The negations around a subquery also apply to the subqueries within it.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import operator

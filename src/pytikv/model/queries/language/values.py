@@ -3,8 +3,6 @@
 Python finds 1, 1.0, True and `Decimal(1)` equal, whereas keys keep them apart.
 """
 
-from __future__ import annotations
-
 import decimal
 import math
 from collections.abc import Callable

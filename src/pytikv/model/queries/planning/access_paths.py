@@ -8,8 +8,6 @@ If a query breaks ties, equal rows come in the order of the table's key, so no o
 and the key. A path that has them in the opposite order gets `Ties`.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import cached_property

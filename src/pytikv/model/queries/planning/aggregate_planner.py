@@ -5,8 +5,6 @@ the order of `Min` or `Max` needs only one entry. Such an index is used only if 
 query's own plan searches.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 from collections.abc import Iterator, Sequence

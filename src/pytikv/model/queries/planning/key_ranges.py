@@ -4,8 +4,6 @@ On one field, `&`, `|` and `~` become the intersection, union and complement of 
 sorted, and their ranges are half-open, not empty and disjoint.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import math

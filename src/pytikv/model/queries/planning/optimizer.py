@@ -7,8 +7,6 @@ The *fixed* plan is the one that `Planner` prefers. It need not be the one that 
 they do not depend on the data either.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import sys

@@ -16,8 +16,6 @@ and the query allows it.
 The path that is chosen here gives the fixed plan. The other `candidate_paths` race against it.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple

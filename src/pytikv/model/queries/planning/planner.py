@@ -11,8 +11,6 @@ Unless the query needs an order, the rows of a plan come in the order of its key
 each row appears once, at its first matching entry.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -10,8 +10,6 @@ candidates, these form a tree whose leaves are plans:
         Plan  index 'editor', without the rows of owner 7
 """
 
-from __future__ import annotations
-
 import bisect
 import dataclasses
 import operator

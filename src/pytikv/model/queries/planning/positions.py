@@ -15,8 +15,6 @@ A unique index on (shop, day) would have the position (7, 5), whose mark lacks t
 behind all rows of that day. An arm of a union with `day=9` has no position for day 5, so `plan_near` cuts its ranges.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Mapping, Sequence, Set
 from typing import Final

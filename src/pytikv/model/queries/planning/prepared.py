@@ -5,8 +5,6 @@ The access path, the filtered fields and the need for a race are the same for al
 from the first plan that the optimizer makes, so a later query only binds its values.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, NamedTuple
 
 from pytikv.model.errors import RowError

@@ -4,8 +4,6 @@ The rows of a query are the records that `get` returns. A shortcut (keys only, i
 taken only where it is known to give the same result. Otherwise the records are read.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from pytikv.model.queries.language.query import Query

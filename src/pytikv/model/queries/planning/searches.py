@@ -1,7 +1,5 @@
 """Divide the conditions of a query into what a key or an index can search, field by field, and the rest. No I/O."""
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence, Set
 from typing import Any, Final, Literal, NamedTuple

@@ -4,8 +4,6 @@
 offset and the limit.
 """
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import functools

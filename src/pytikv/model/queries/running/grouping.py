@@ -4,8 +4,6 @@
 ranges and fields that were used, as it does for any query.
 """
 
-from __future__ import annotations
-
 import typing
 from collections.abc import Sequence
 from typing import Any

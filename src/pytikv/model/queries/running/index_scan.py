@@ -7,8 +7,6 @@
 If each pair is known to be a row of the result, an offset and a count need only the first stage.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import operator

@@ -7,8 +7,6 @@ Like the scans, these reads see the writes that the transaction had made when th
 rows by the key and by an index, whatever it writes.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import itertools

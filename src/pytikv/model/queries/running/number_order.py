@@ -3,8 +3,6 @@
 Keys, index entries and ranks begin with a code for the class, so all ints come before all floats and Decimals.
 """
 
-from __future__ import annotations
-
 import decimal
 from collections.abc import Iterable, Sequence
 from typing import Any, Final

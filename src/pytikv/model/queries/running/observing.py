@@ -4,8 +4,6 @@ Metrics, traces and the slow log get the index and the numbers of rows. A `Selec
 returns is logged, once for each combination of searched fields and order.
 """
 
-from __future__ import annotations
-
 import functools
 import logging
 import weakref

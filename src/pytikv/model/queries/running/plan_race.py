@@ -31,8 +31,6 @@ The `RaceHistory` decides when each candidate starts, and which short one wins. 
 `TUNING` has all thresholds.
 """
 
-from __future__ import annotations
-
 import math
 import weakref
 from collections.abc import Callable, Collection, Mapping, Sequence

@@ -5,8 +5,6 @@ the points, and a scan for each other range. The first wave has about as many ra
 waves grow unless their pairs are large. When a scan needs a page, the scans that will soon need one fetch theirs too.
 """
 
-from __future__ import annotations
-
 import bisect
 import collections
 import heapq

@@ -8,8 +8,6 @@ all scans are sent together, or, if there is none, one batch get has all keys. T
 round trips. One task resumes them in turn, because a transaction runs one operation at a time.
 """
 
-from __future__ import annotations
-
 import functools
 import math
 import types

@@ -1,7 +1,5 @@
 """Evaluate subqueries, by reading them whole or by probing them for the values that some outer rows have."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 from collections.abc import Callable, Collection, Coroutine, Sequence

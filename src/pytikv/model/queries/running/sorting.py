@@ -4,8 +4,6 @@ Both compare *ranks*. A row's rank is the key that its entry would have in an in
 come in the same order as with that index, and a cursor can hold the rank; see `planning.positions`.
 """
 
-from __future__ import annotations
-
 import bisect
 import collections
 import operator

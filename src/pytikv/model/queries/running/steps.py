@@ -12,8 +12,6 @@ A step returns its rows in pages, and gets them from the steps below it:
 Every step works on a whole page, because a Python call for each row would cost more than decoding the row.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from typing import Any, Final, NamedTuple, NoReturn, Protocol

@@ -8,8 +8,6 @@ long one is read again from its other end, so neither the memory nor the cost of
 This module also sorts ties that an index keeps apart because some have 1 and others 1.0.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 from collections.abc import Callable, Sequence

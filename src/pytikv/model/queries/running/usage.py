@@ -7,8 +7,6 @@ query. So all later keys are removed from the read set, unless the caller has le
 A query that decodes only some fields has not used the others, so these are removed too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

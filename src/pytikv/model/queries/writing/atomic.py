@@ -4,8 +4,6 @@ The rows are chosen first, page by page, and only their keys are kept. One write
 atomic, no row is visited twice, and rows can exchange their unique values.
 """
 
-from __future__ import annotations
-
 import functools
 import itertools
 from collections.abc import Awaitable, Callable, Sequence

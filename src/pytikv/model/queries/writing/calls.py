@@ -1,7 +1,5 @@
 """Check the terminal methods of `Select` that write, and run them with a blocking or asyncio client or transaction."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 

@@ -8,8 +8,6 @@ GC barrier. A named job may pause for longer than a barrier lasts, so it walks t
 """
 
 # ruff: noqa: SLF001 (the parts of a subquery are hidden only from the users of `Select`)
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import functools

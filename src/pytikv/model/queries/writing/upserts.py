@@ -8,8 +8,6 @@ key with its first read, whether it exists or not, so the second call waits and 
 gets a WriteConflict, and its retry finds the row.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 from collections.abc import Mapping, Sequence

@@ -5,8 +5,6 @@ and all its types are on the allowlists below, and each default is a constant, a
 construct is assumed to run code, so such records are always decoded whole.
 """
 
-from __future__ import annotations
-
 import collections.abc
 import enum
 import functools

@@ -5,8 +5,6 @@ may also change a field by itself, as a constructor does that hashes a password.
 too, which tells the two cases apart.
 """
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import operator

@@ -1,7 +1,5 @@
 """The adapter for msgspec structs."""
 
-from __future__ import annotations
-
 import copy
 import typing
 from collections.abc import Collection, Mapping, Sequence

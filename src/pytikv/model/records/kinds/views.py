@@ -5,8 +5,6 @@ dataclasses, structs, typed dicts and named tuples, and from pydantic for its mo
 dataclasses. Nested classes are described in the same way.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import typing

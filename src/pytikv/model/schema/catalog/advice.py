@@ -1,7 +1,5 @@
 """Parts of error messages that tell the user how to put a table under migrations. No I/O."""
 
-from __future__ import annotations
-
 from typing import Final
 
 ADOPT: Final = "pytikv schema make initial --from-store, then schema apply and schema finish"

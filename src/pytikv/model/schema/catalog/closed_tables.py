@@ -1,7 +1,5 @@
 """The states in which a migration closes a table to all applications: being created, or dropped. No I/O."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from pytikv.model.errors import SchemaError

@@ -5,8 +5,6 @@ copying process, the *follower*, may change that row. `docs/reference/backup-for
 identify the replicated key ranges.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 

@@ -8,8 +8,6 @@ with the row.
 Processes with the same groups may assign a field to different ones, because they read and write all values of a row.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Set
 
 from pytikv.model.schema.catalog.index_forms import IndexForm

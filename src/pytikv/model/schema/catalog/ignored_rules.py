@@ -1,7 +1,5 @@
 """Report SQL constraints and defaults of a class, such as a SQLModel, that its table does not enforce. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 

@@ -10,8 +10,6 @@ A field counts as renamed if the class no longer has the old name, and both name
 number, as far as these are known. A function in `where` cannot be compared, so a change of it goes unnoticed here.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 import typing

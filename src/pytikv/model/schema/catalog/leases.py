@@ -15,8 +15,6 @@ at once, and waits only for commits that are already running.
 
 # ruff: noqa: SLF001 (the functions of this module renew several `Leases` at once)
 
-from __future__ import annotations
-
 import contextlib
 import math
 import weakref

@@ -3,8 +3,6 @@
 `references.declaration` has the errors for invalid declarations, and docs/reference/queries.md lists both.
 """
 
-from __future__ import annotations
-
 from pytikv.model.errors import SchemaError
 from pytikv.model.schema.catalog.links import Link
 

@@ -5,8 +5,6 @@ within a lease, so a second transaction sets `Link.known` to one lease ahead. A 
 proves nothing.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple

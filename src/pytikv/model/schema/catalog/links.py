@@ -9,8 +9,6 @@ parent's class. The parent's catalog row only lists the child tables. A link nam
 in a copy under another name or prefix.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple
 

@@ -5,8 +5,6 @@ them. Its own later writes restore that row (`Leases.wiped_row`). Other processe
 these with the index entries. Neither the deletion nor an ordinary write pays for this.
 """
 
-from __future__ import annotations
-
 import contextlib
 from typing import Final
 

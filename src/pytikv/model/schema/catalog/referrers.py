@@ -4,8 +4,6 @@ The information comes from the catalog rows of the child tables, so it needs no 
 leases too. The delete commits only if they show no new link, and still have the indexes that it has searched.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterable, Sequence
 from typing import Any

@@ -4,8 +4,6 @@ A link keeps its state only if both its tables are restored completely, from one
 The tables of any other link are a *torn pair*: the child may have rows whose parents are missing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import NamedTuple
 

@@ -16,8 +16,6 @@ finished, because a process of an earlier version may still rely on them.
 docs/reference/table-format.md describes the stored JSON.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 from collections.abc import Callable, Iterable

@@ -4,8 +4,6 @@ A class is compared with a stored schema when it is bound to that schema, so the
 decide. Those in `declared_catalog` compare a class with what an earlier version of pytikv has recorded.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Protocol
 

@@ -1,7 +1,5 @@
 """Read the description of a table that pytikv 0.6 or earlier has written."""
 
-from __future__ import annotations
-
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.model.schema.definition.description import Description
 from pytikv.model.schema.definition.stored_description import decode

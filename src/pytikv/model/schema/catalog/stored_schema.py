@@ -4,8 +4,6 @@ The schema has its own key, because processes read the catalog row every few sec
 digest, so the lease of the row also covers the schema.
 """
 
-from __future__ import annotations
-
 from typing import cast
 
 from pytikv.client.txn.backend.interface import TxnBackend

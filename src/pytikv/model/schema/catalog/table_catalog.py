@@ -14,8 +14,6 @@ The catalog's `rules` decide whether the declaration may read and write at all. 
 caller's transaction, about once per lease and connection, so it causes no conflicts.
 """
 
-from __future__ import annotations
-
 import functools
 import weakref
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Change the states of indexes in a catalog row, and wait for leases in between. `row` shows the states."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence

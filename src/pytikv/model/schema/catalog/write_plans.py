@@ -9,8 +9,6 @@ Such a class cannot store its schema. Under an automatic schema, a live index th
 stops all writes.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import weakref
 from collections.abc import Callable, Mapping

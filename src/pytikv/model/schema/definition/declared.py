@@ -1,7 +1,5 @@
 """Derive a schema from the declaration of a table. No I/O."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterator, Mapping
 from typing import Any

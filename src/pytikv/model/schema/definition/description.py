@@ -4,8 +4,6 @@ It is made from a schema (`reflection.from_schema`), or an earlier version of py
 (`stored_description`). Types are JSON Schemas (`field_types`).
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Mapping
 from typing import Any, NamedTuple

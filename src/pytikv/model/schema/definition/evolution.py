@@ -1,7 +1,5 @@
 """Check that a schema is consistent, and that a change of it cannot alter the meaning of stored values. No I/O."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator, Mapping
 from typing import Final

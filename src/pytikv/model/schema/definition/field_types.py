@@ -12,8 +12,6 @@
 The members that begin with "x-" say what stored values mean; see the constants below.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any, Final

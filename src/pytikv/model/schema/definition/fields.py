@@ -1,7 +1,5 @@
 """The fields of a table and of the records nested in it, and their JSON Schema. No I/O."""
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 from collections.abc import Iterable, Mapping

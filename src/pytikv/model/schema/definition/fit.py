@@ -4,8 +4,6 @@ A class may omit fields and rules. It may also have narrower or wider types; the
 or written. It must not declare what the schema lacks, or read stored values as something else.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 from collections.abc import Iterator, Mapping

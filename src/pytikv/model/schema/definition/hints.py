@@ -3,8 +3,6 @@
 Only declarations count. Validators and default factories are never inspected.
 """
 
-from __future__ import annotations
-
 import collections.abc
 import dataclasses
 import enum

@@ -4,8 +4,6 @@ A bound that is no int or float is kept as the codec JSON stores it. `mask` has 
 wire type; see `wire_types`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import decimal
 import fractions

@@ -5,8 +5,6 @@ so `items.price` is the price of each item. Where a field may hold several kinds
 as in `pet.Cat.lives`. A *column path*, in an index or a check, has the keys of dicts and no record names.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The indexes and checks of a schema: the fields that they read, and the stored form of an index. No I/O."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Mapping
 from typing import Any

@@ -4,8 +4,6 @@ Migration steps or a table's first write create it, the catalog stores it, and c
 indexes and other rules use the current names of the fields.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 from collections.abc import Callable, Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Python source as a tree, which is laid out as ruff and black would. No I/O."""
 
-from __future__ import annotations
-
 import dataclasses
 import decimal
 import keyword

@@ -4,8 +4,6 @@ The value does not contain the table's name and prefix, so a copy of the table c
 docs/reference/table-format.md describes it.
 """
 
-from __future__ import annotations
-
 import base64
 import enum
 import json

@@ -4,8 +4,6 @@ The JSON does not contain the table's name, prefix or key style, so a copy of th
 docs/reference/table-format.md describes it.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 Records count as equal if their names are. Their fields are compared one by one elsewhere.
 """
 
-from __future__ import annotations
-
 from pytikv.model.schema.definition.field_types import LIMITS, MEMBERS, NULL
 from pytikv.model.schema.definition.limits import implied_limits
 from pytikv.model.schema.definition.types import (

@@ -1,7 +1,5 @@
 """Print the types, fields, keys, indexes and foreign keys of a schema as Python, for migrations and messages."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Any, Final

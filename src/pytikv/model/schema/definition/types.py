@@ -7,8 +7,6 @@ They are the JSON Schemas of `field_types`, without fingerprints, and each is co
 "title"                                                the name of an enumeration or a named tuple, for readers only
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final

@@ -3,8 +3,6 @@
 These functions walk the type for each value, so they are too slow to run on every row of a table.
 """
 
-from __future__ import annotations
-
 import functools
 import itertools
 from collections.abc import Mapping

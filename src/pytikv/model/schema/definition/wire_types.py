@@ -5,8 +5,6 @@ as in `Annotated[int, Limits(protobuf="sint32")]`. A field with explicit presenc
 integer with the names of its members, and a closed one allows only these members.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

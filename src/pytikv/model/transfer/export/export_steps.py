@@ -3,8 +3,6 @@
 Each step writes the next rows of a part to one file, called a piece.
 """
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import dataclasses

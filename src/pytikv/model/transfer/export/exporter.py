@@ -1,7 +1,5 @@
 """Run an export: read the parts of a table at one timestamp, and write them to files or to standard output."""
 
-from __future__ import annotations
-
 import dataclasses
 import logging
 import operator

@@ -5,8 +5,6 @@ checked in the transaction that replaces them, so that no other write can come b
 wave may still commit.
 """
 
-from __future__ import annotations
-
 import collections
 import functools
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ Files are often sorted, so the key ranges of their steps do not overlap. The key
 until the range of another step overlaps theirs. Only then are they unpacked, and looked up one by one.
 """
 
-from __future__ import annotations
-
 import bisect
 import io
 import operator

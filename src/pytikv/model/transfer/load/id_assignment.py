@@ -5,8 +5,6 @@ assigned. The default of the id field, such as 0, marks a record as new, as it d
 it is ambiguous, because an export may have it as the real id of one row. So the load looks at the first rows to decide.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final

@@ -4,8 +4,6 @@ The log is a series of `StepKeys`, stored in a file beside the progress file, or
 some entries are missing or damaged, the load reads the corresponding rows again.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools

@@ -3,8 +3,6 @@
 The file is a job ledger, so a run with workers can resume a run without them, and vice versa.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import uuid

@@ -1,7 +1,5 @@
 """The report of a load, and the notes, warnings and errors with which a load ends."""
 
-from __future__ import annotations
-
 import dataclasses
 import logging
 import re

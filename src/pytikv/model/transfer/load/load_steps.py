@@ -7,8 +7,6 @@ To reach that position in a text file, a step must read all lines before it. So 
 as this seek took, which keeps seeking a small share of the total time.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import itertools

@@ -1,7 +1,5 @@
 """Write the rows of a load wave by wave, and update its report. `model.bulk` describes the rules."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from collections.abc import Coroutine, Generator, Iterator, Sequence

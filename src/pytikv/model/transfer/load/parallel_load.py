@@ -5,8 +5,6 @@ asked to resume, so an unfinished job is resumed only if the arguments and the f
 rows still exists.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from collections.abc import Sequence

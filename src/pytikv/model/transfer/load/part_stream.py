@@ -1,7 +1,5 @@
 """Chain the parts of a load without workers into one stream of rows, and save their positions in the progress file."""
 
-from __future__ import annotations
-
 import bisect
 import contextlib
 import dataclasses

@@ -5,8 +5,6 @@ Most write hooks of a table do nothing for a new row. If that is true of all its
 converted to a full `NewRow` as soon as it needs a hook, for example because its key already exists.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from collections.abc import Callable, Collection, Mapping, Sequence

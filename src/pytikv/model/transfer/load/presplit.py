@@ -1,7 +1,5 @@
 """Choose the keys at which a load splits the regions of a table before it writes. No I/O."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 from collections.abc import Iterator

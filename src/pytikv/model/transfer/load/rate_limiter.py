@@ -1,7 +1,5 @@
 """Rate limiting for a load or an export that runs its steps one after another, without a job."""
 
-from __future__ import annotations
-
 from pytikv.jobs.dispatch import TokenBucket
 from pytikv.rt.interface import Runtime
 

@@ -8,8 +8,6 @@ from its other fields reproduces the stored value. So a computed slug follows it
 token is protected.
 """
 
-from __future__ import annotations
-
 import collections
 import copy
 import functools

@@ -1,7 +1,5 @@
 """Hold back the rows whose parent in the same table is missing, and write them, parents first, when the source ends."""
 
-from __future__ import annotations
-
 import contextlib
 import enum
 from collections.abc import Container, Generator, Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """The encoded rows of one wave of a load. No I/O."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterable, Mapping
 from typing import Any

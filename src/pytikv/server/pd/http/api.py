@@ -9,8 +9,6 @@ segment. Changes write to disk, so they run in another thread, and so do reads o
 coordinator run in the event loop. Source: PD server/api/router.go.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 from collections.abc import Awaitable, Callable, Coroutine, Mapping

@@ -5,8 +5,6 @@ endpoint uses the form that PD uses there. Texts about numbers, hex strings and 
 because programs search for them.
 """
 
-from __future__ import annotations
-
 import binascii
 import dataclasses
 import json

@@ -1,7 +1,5 @@
 """The endpoints of PD's HTTP API about the PD itself and the whole cluster: members, health, version, GC."""
 
-from __future__ import annotations
-
 import datetime
 from typing import Any, Final
 

@@ -6,8 +6,6 @@ replicas and the location labels decide, as in a real PD with `enable-placement-
 server/api/config.go, and responses of a real PD.
 """
 
-from __future__ import annotations
-
 import copy
 import logging
 from collections.abc import Callable, Mapping

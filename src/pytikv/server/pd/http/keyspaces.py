@@ -9,8 +9,6 @@
 Source: PD server/apiv2/handlers/keyspace.go, and responses of a real PD.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any, Final

@@ -6,8 +6,6 @@ Sources: PD server/metrics.go, pkg/statistics/{metrics,store_collection,region_c
 pkg/mcs/resourcemanager/server/metrics.go.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 

@@ -11,8 +11,6 @@ and texts are PD's. Split keys are region borders in hex. Our stores split only 
 without keys has no effect. Sources: PD pkg/schedule/handler/handler.go, and responses of a real PD.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ Like PD's, lists of regions are compact JSON with the content type of plain byte
 Sources: PD server/api/region.go, server/api/stats.go, pkg/response/region.go, and responses of a real PD.
 """
 
-from __future__ import annotations
-
 import functools
 import heapq
 import json

@@ -9,8 +9,6 @@ all leaders to its stores, and `shuffle-leader-scheduler` moves one leader every
 server/api/scheduler.go, pkg/schedule/schedulers/evict_leader.go, and responses of a real PD.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 Sources: PD server/api/store.go, server/api/label.go, pkg/response/store.go, and responses of a real PD.
 """
 
-from __future__ import annotations
-
 import copy
 import dataclasses
 import re

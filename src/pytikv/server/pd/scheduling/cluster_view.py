@@ -4,8 +4,6 @@ Each scheduling round creates a new view and updates it while it decides, so tha
 the same store.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterable, Sequence
 from typing import Final

@@ -6,8 +6,6 @@ A user's wish for the stores of a region is kept until it is fulfilled, for up t
 Not thread-safe.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 import itertools

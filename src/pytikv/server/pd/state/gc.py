@@ -16,8 +16,6 @@ Source: PD pkg/gc/gc_state_manager.go, server/gc_service.go. `dump` returns the 
 Limit: MAX_BARRIERS.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 from typing import Final

@@ -4,8 +4,6 @@ Ids are reserved in steps of 1000, and the end of a reservation is persisted bef
 lost at a restart. Source: PD pkg/id/id.go (step, first id 1, the result is the last of a block).
 """
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager
 from typing import Final
 

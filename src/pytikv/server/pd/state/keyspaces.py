@@ -4,8 +4,6 @@
 Source: PD pkg/keyspace (names, ids, states), kvproto keyspacepb.
 """
 
-from __future__ import annotations
-
 import copy
 import re
 from collections.abc import Mapping

@@ -6,8 +6,6 @@ client can continue a watch after a lost connection. Values that are stored else
 Thread-safe; reads never wait for the disk. Source: PD pkg/mcs/metastorage/server.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import deque
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ It uses two mutexes. `writer` orders the writes, so that a lower bound never rep
 own is never held during a write, so that timestamps are available meanwhile.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from contextlib import AbstractContextManager

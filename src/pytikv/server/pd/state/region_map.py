@@ -4,8 +4,6 @@ Changes hold the writer's mutex, so that they reach the disk in order. The tree 
 during a write. Regions are written without a sync, because the stores will report them again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
 

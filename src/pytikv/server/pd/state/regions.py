@@ -8,8 +8,6 @@ The regions are in two parallel lists sorted by start key, and in a table by id.
 microsecond, and an insertion only moves pointers.
 """
 
-from __future__ import annotations
-
 import bisect
 import dataclasses
 from collections.abc import Iterable, Iterator

@@ -7,8 +7,6 @@ while PD runs. They are not stored, so after a restart they are 0 until the stor
 Source: PD server/cluster/cluster.go `CheckAndUpdateMinResolvedTS`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from pytikv.rt.locks import mutex

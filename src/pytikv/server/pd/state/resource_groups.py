@@ -9,8 +9,6 @@ buckets start with their initial tokens. Errors are PdErrors without a type: fai
 texts. Thread-safe. Sources: PD pkg/mcs/resourcemanager/server {manager,keyspace_manager,resource_group}.go.
 """
 
-from __future__ import annotations
-
 import copy
 import json
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ Keys start with ``pd/``, so that PD and a store can share an engine. `write` is 
 may lose the last writes without `sync` (regions, which the stores report again).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, Protocol
 

@@ -7,8 +7,6 @@ The table is replaced, never changed, so that readers need no lock. Metadata is 
 are only in memory. Source: PD server/cluster/cluster.go `PutMetaStore`.
 """
 
-from __future__ import annotations
-
 import copy
 import dataclasses
 from collections.abc import Callable, Iterable, Mapping

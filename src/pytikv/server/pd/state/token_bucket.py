@@ -18,8 +18,6 @@ A changed setting cancels debts. The caller passes the time. Not thread-safe.
 Sources: PD pkg/mcs/resourcemanager/server/{token_buckets,keyspace_manager}.go.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import math
 from typing import Final

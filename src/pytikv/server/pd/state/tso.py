@@ -23,8 +23,6 @@ Without I/O and not thread-safe. `allocate` raises `BoundReached` if a bound mus
 result of `next_bound`, then calls `bound_saved`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pytikv.types import LOGICAL_BITS

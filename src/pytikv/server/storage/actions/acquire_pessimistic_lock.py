@@ -19,8 +19,6 @@ The caller may ask for the previous value or whether a value exists, or may requ
 Sources: TiKV src/storage/txn/actions/acquire_pessimistic_lock.rs, src/storage/types.rs (PessimisticLockKeyResult).
 """
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Final
 

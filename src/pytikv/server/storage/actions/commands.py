@@ -15,8 +15,6 @@ lock. Shared locks that others may still join are marked, which is written, and 
 Sources: TiKV src/storage/txn/commands/{prewrite,flush,acquire_pessimistic_lock,acquire_pessimistic_lock_resumed}.rs.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Sequence
 from typing import Final

@@ -10,8 +10,6 @@ record is marked with that rollback, because both would have the same key.
 Sources: TiKV src/storage/txn/actions/commit.rs, src/storage/txn/commands/{commit,prewrite}.rs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 

@@ -6,8 +6,6 @@ and its distance in records. LOCK records contain this pair so that readers can 
 Sources: TiKV src/storage/txn/actions/{common,check_data_constraint}.rs.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pytikv.codec import memcomparable

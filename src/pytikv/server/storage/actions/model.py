@@ -13,8 +13,6 @@ max_commit_ts. The caller withdraws all published locks after the command's batc
 Sources: TiKV src/storage/txn/actions/prewrite.rs, components/txn_types/src/types.rs (Mutation).
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 from collections.abc import Callable, Sequence

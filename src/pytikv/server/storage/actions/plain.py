@@ -9,8 +9,6 @@ keys do not exist. The keys have no lock and no record above start_ts, and keys 
 *A simple lock* is that of a put or delete in such a prewrite.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import operator
 from collections.abc import Iterable, Sequence

@@ -14,8 +14,6 @@ does not support async commit, 1PC or flushes.
 Source: TiKV src/storage/txn/actions/prewrite.rs.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Final
 

@@ -12,8 +12,6 @@ key. Then an unprotected rollback is dropped, and a protected one becomes a flag
 Sources: TiKV src/storage/txn/actions/{check_txn_status,cleanup}.rs, src/storage/mvcc/txn.rs.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterable
 

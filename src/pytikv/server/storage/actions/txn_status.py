@@ -20,8 +20,6 @@ checked first, and if they show the end, the lock is dropped.
 Sources: TiKV src/storage/txn/actions/check_txn_status.rs, src/storage/txn/commands/check_txn_status.rs.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterable
 

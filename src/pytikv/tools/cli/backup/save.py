@@ -1,7 +1,5 @@
 """`backup` and `verify`: save everything in a store, and check what was saved."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Annotated
 

@@ -3,8 +3,6 @@
 `Migrations` only warns of the same things, because it cannot know which of a program's tables belong to its folder.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The conditions of `table query`: turn words such as `age>=18` into expressions."""
 
-from __future__ import annotations
-
 import contextlib
 import datetime
 import functools

@@ -1,7 +1,5 @@
 """`table types`: write or check the module that gives type checkers the fields and keys of tables."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterable, Mapping
 from pathlib import Path

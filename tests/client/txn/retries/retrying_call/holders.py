@@ -1,7 +1,5 @@
 """A call that gets a turn and then keeps it, in the simulation."""
 
-from __future__ import annotations
-
 from pytikv import TikvError, WriteConflict
 from tests.support.crowds import add_one, take_seat
 

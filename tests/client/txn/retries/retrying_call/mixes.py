@@ -6,8 +6,6 @@ the results of more seeds than the tests run:
     python -m tests.client.txn.retries.retrying_call.mixes FIRST_SEED COUNT [steady]
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import random

@@ -1,7 +1,5 @@
 """Retry locks are the last resort, so that every kind of writer commits on a contended row. Time is virtual."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 

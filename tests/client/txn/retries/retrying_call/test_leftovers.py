@@ -1,7 +1,5 @@
 """A blocking retry leaves no lock after Ctrl-C, a fork or the close of its client."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import sys

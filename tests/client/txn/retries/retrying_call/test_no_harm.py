@@ -1,7 +1,5 @@
 """Turns never leave a service worse off than plain retries would. Time is virtual."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 

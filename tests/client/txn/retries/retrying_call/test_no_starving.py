@@ -1,7 +1,5 @@
 """A short transaction gets past the quicker ones of other clients. Time is virtual."""
 
-from __future__ import annotations
-
 import itertools
 import random
 

@@ -1,7 +1,5 @@
 """A call waits only where it has a real conflict, and no workload is much worse with turns. Time is virtual."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.client.txn.retries.retrying_call.mixes import (

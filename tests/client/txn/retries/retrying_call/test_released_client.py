@@ -1,7 +1,5 @@
 """A process of a release races on one rule with this version. It runs from the history."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

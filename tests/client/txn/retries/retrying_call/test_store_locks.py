@@ -1,7 +1,5 @@
 """The locks with which a retry extends its turn to other clients: who waits for them, and how they end."""
 
-from __future__ import annotations
-
 import pytest
 
 import pytikv

@@ -1,7 +1,5 @@
 """The prewrites that take over the locks of a retry or check a range lock key. They also run on real TiKV."""
 
-from __future__ import annotations
-
 import contextlib
 from concurrent.futures import ThreadPoolExecutor
 

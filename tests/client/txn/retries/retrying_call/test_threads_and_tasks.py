@@ -1,7 +1,5 @@
 """Real threads and asyncio tasks take turns. How often they meet depends on the machine, so the crowd is forced."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """The wait queues of a client and the lock keys of ranges, on generated inputs."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import random

@@ -1,7 +1,5 @@
 """Who waits for a turn, how the wait ends, and what it leaves behind. Time is virtual."""
 
-from __future__ import annotations
-
 import pytest
 
 import pytikv

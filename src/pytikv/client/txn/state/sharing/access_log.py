@@ -11,8 +11,6 @@ A scan counts as a read of its whole range. Beyond `MAX_ENTRIES` reads of a call
 half is forgotten, so that a transaction can still be larger than memory.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 from collections import defaultdict

@@ -7,8 +7,6 @@ A call of a table or pattern consists of several operations, and declares them a
 the results of its own reads never reach the application, so they do not count as reads.
 """
 
-from __future__ import annotations
-
 import logging
 import weakref
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Inspects the descriptors of protobuf messages and their fields."""
 
-from __future__ import annotations
-
 import functools
 import graphlib
 from typing import Any, Final

@@ -3,8 +3,6 @@
 A nested message, including a well-known type, becomes a dict. A repeated field becomes a list, and an unset field None.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Mapping
 from typing import Any

@@ -10,8 +10,6 @@
 Times are compared and indexed to the microsecond. A value that is only copied keeps its nanoseconds.
 """
 
-from __future__ import annotations
-
 import functools
 from typing import Annotated, Any
 

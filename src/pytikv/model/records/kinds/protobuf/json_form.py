@@ -5,8 +5,6 @@ with the type's fields replaces it, as for an `Any` whose type this process lack
 `Struct` or a `Value`, so these get `{"@protobuf": BASE64}` instead, as for a NaN.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import copy

@@ -1,7 +1,5 @@
 """The answers of protobuf to code that walks through nested classes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Finds what a parsed message holds beside the fields of its class: unknown fields and extensions."""
 
-from __future__ import annotations
-
 import copy
 import functools
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Converts between what a protobuf message holds and the plain values of its hints (see `hints`)."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import functools

@@ -1,7 +1,5 @@
 """The aliases under which pydantic reads the fields of a class."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -8,8 +8,6 @@ Earlier versions ran no validator on a read, so tables hold records whose valida
 texts. A validator that cannot be applied to its own result therefore leaves a stored value as it is.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ Such a key is probably a misspelt field. The search follows the core schema, and
 the input, because that code may read any key. Classes that set `extra` have chosen what happens to unknown keys.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping

@@ -3,8 +3,6 @@
 `values` and `dataclasses` need msgspec, which is optional, so they are imported on first use.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final
 

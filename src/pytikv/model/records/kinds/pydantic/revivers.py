@@ -5,8 +5,6 @@ it find a member by the stored form of its value, such as the string of a Decima
 construct a subclass of str. A *reviver* converts these parts of a value, and leaves everything else to pydantic.
 """
 
-from __future__ import annotations
-
 import contextlib
 import enum
 import functools

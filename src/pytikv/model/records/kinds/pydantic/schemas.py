@@ -4,8 +4,6 @@ The core schema is the one place that has all of it, whether it comes from a dec
 Source: `pydantic_core.core_schema`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 

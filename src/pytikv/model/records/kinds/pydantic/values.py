@@ -13,8 +13,6 @@ A model serializer that gives the model another shape is used in the same way, i
 Reading always runs the model's validators, in lax mode, because a stored UUID or date is text.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import types
