@@ -190,3 +190,4 @@ nav:
           - decisions/0022-stored-schemas.md
           - decisions/0023-retries.md
           - decisions/0024-readers-number-the-log.md
+          - decisions/0025-concurrent-calls-share-requests.md

@@ -20,7 +20,7 @@ _ANSWER: Final = b"\x12\x05value"
 
 
 class _Channel:
-    async def batch(self, slot: int, request: bytes, deadline: float, leeway: object = None) -> bytes:
+    async def batch(self, slot: int, request: bytes, deadline: float, *_: object) -> bytes:
         return _ANSWER
 
 

@@ -82,7 +82,7 @@ def _embedded() -> Callable[[bool], float]:
 
 
 class _Channel:
-    async def batch(self, slot: int, request: bytes, deadline: float, leeway: object = None) -> bytes:
+    async def batch(self, slot: int, request: bytes, deadline: float, *_: object) -> bytes:
         return b""
 
 

@@ -171,7 +171,7 @@ class Model:
         def __init__(self, model: Model, address: str) -> None:
             self.model, self.address = model, address
 
-        async def batch(self, slot: int, request: bytes, deadline: float, leeway: object = None) -> bytes:
+        async def batch(self, slot: int, request: bytes, deadline: float, *_: object) -> bytes:
             return self.model.serve(self.address, SLOTS[slot], request, deadline)
 
         async def unary(

@@ -162,6 +162,8 @@ class Node(RoutedFake):
 
     # --- the protocol -------------------------------------------------------------------------------------------------
 
+    fast_writes = None
+
     async def timestamp(self, deadline: float) -> Timestamp:
         async def take(_: Any) -> Any:
             return self.store.now_ts()

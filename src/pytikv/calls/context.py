@@ -94,13 +94,18 @@ class CallContext:
     baggage: tuple[tuple[str, str], ...] = ()
     fields: bytes = dataclasses.field(init=False, repr=False, compare=False, default=b"")
     """Serialized fields of `kvrpcpb.Context`."""
+    untraced_fields: bytes = dataclasses.field(init=False, repr=False, compare=False, default=b"")
+    """`fields` without the trace id. Calls may share a request if these are equal."""
     _metadata: Secret[Metadata] | None = dataclasses.field(init=False, repr=False, compare=False, default=None)
 
     def __post_init__(self) -> None:
         if self.trace_id is not None and self.span_id is None:
             low = self.trace_id[16:]
             object.__setattr__(self, "span_id", low if low.strip("0") else self.trace_id[:16])
-        object.__setattr__(self, "fields", self._encode())
+        untraced = self._encode_untraced()
+        trace = b"" if self.trace_id is None else _TRACE_ID + _sized(bytes.fromhex(self.trace_id))
+        object.__setattr__(self, "untraced_fields", untraced)
+        object.__setattr__(self, "fields", untraced + trace)
 
     @property
     def metadata(self) -> Metadata:
@@ -119,14 +124,12 @@ class CallContext:
             return None
         return f"00-{self.trace_id}-{self.span_id}-{self.trace_flags & 0xFF:02x}"
 
-    def _encode(self) -> bytes:
+    def _encode_untraced(self) -> bytes:
         data = b"" if self.priority is None else _PRIORITIES[self.priority]
         if self.request_source is not None:
             data += _REQUEST_SOURCE + _sized(self.request_source.encode())
         if self.resource_group is not None:
             data += _RESOURCE_CONTROL + _sized(b"\x0a" + _sized(self.resource_group.encode()))
-        if self.trace_id is not None:
-            data += _TRACE_ID + _sized(bytes.fromhex(self.trace_id))
         return data
 
     def _all_metadata(self) -> list[tuple[str, str]]:

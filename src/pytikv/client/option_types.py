@@ -23,6 +23,7 @@ class ViewOptions(TypedDict, total=False):
     resource_group: str | None
     resource_group_tag: bytes | None
     batch_concurrency: int | None
+    share_requests: bool | None
     sync: bool | None
     isolation: DefaultIsolation | None
     causal: bool | None
@@ -89,6 +90,7 @@ class ConnectOptions(TypedDict, total=False):
     batch_put_bytes: int
     batch_keys: int
     batch_concurrency: int
+    share_requests: bool
     sync: bool
     metrics: bool
     tracing: bool

@@ -101,6 +101,13 @@ def encode_pairs(keys: Sequence[bytes], values: Sequence[bytes]) -> bytes:
     return b"".join(chain.from_iterable(zip(heads, keys, map(_value_head, value_sizes), values, strict=True)))
 
 
+def encode_found(value: bytes | None) -> bytes:
+    """Return the RawGetResponse or GetResponse for a value, or for a key that does not exist."""
+    if value is None:
+        return _NOT_FOUND
+    return _value_head(len(value)) + value
+
+
 def decode_get(data: bytes) -> bytes | Unusual | None:
     """Decode a RawGetResponse: return the value, None if the key does not exist, or UNUSUAL."""
     if not data:

@@ -200,6 +200,7 @@ class EmbeddedTxn(EmbeddedPd):
     """`TxnBackend` for a store in the process."""
 
     prewrite_bytes = 1 << 20
+    fast_writes = None
 
     def __init__(self, rt: Runtime, opened: Opened, commands: Commands, shared: Shared) -> None:
         super().__init__(rt, opened)

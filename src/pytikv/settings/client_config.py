@@ -273,6 +273,11 @@ class ClientConfig(kinds.Checked):
     batch_concurrency: int = field(default=128, metadata=kinds.kind(kinds.integer(1, 4096), view="all"))
     """Number of requests of one batch that run at once."""
 
+    share_requests: bool = field(default=True, metadata=kinds.kind(kinds.boolean, view="all"))
+    """Whether concurrent calls of an asyncio client may share a request to a store. This applies to raw gets and puts,
+    and to reads and writes with the client, such as `db.put(key, value)` and `table.get(db, key)`. Results and errors
+    stay the same, but a watch reports writes that have shared a request as one transaction."""
+
     sync: bool = field(default=True, metadata=kinds.kind(kinds.boolean, view="all"))
     """Embedded store only: whether a write is on disk when the call returns. If False, a power failure may lose the
     last writes, but a crash of the process loses nothing. In a URL or the environment, you can also write `on` and

@@ -24,7 +24,7 @@ GROUPS: Final = {
     "Failing stores": "retry_budget breaker bulkhead adaptive_limit hedge_after_ms hedge_ratio match_labels",
     "Transactions": "causal max_entry_bytes max_txn_bytes",
     "Raw keys": "retry_lost_writes atomic max_key_size cf ttl cas_delete",
-    "Batches": "batch_put_bytes batch_keys batch_concurrency background_worker_size",
+    "Batches": "batch_put_bytes batch_keys batch_concurrency share_requests background_worker_size",
     "Shared clusters": "priority request_source resource_group resource_control resource_group_tag",
     "Storage": "sync gc_interval gc_life_time disk_full",
 }

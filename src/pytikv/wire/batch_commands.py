@@ -8,6 +8,8 @@ There are two paths. In general, `submit` queues commands, `flush` encodes all c
 builds and writes envelope, gRPC prefix and DATA header in one step, and `answer_in` finds the response in the received
 bytes. The short path updates the engine's windows, so both paths can alternate.
 
+`flush` replaces commands that have partners by a batch command (`shared_commands`).
+
 A *posted* command (`post`) has no waiting caller: a function gets its response whenever the connection is read next.
 
 Invariants: a future is in `pending` until its command gets a response, fails or is forgotten; a command that was
@@ -28,6 +30,7 @@ from pytikv.wire.http2.frames import ErrorCode, StreamError
 from pytikv.wire.http2.headers import Header
 from pytikv.wire.http2.streams import Stream, StreamSink
 from pytikv.wire.progress import Leeway
+from pytikv.wire.shared_commands import Partners, Queued, share
 
 BATCH_COMMANDS_PATH: Final = b"/tikvpb.Tikv/BatchCommands"
 
@@ -94,6 +97,7 @@ class BatchStream(StreamSink):
         "_write",
         "closed",
         "deframer",
+        "partners",
         "pending",
         "posted",
         "queued",
@@ -115,8 +119,10 @@ class BatchStream(StreamSink):
         self._next = 128
         self._high = b"\x01"
         self._heads: dict[int, tuple[bytes, bytes, int]] = {}
-        self.queued: dict[bytes, tuple[bytes, bytes]] = {}
-        """The commands that `flush` will send, each with the bytes before it, by their ids."""
+        self.queued: dict[bytes, Queued] = {}
+        """The commands that `flush` will send, by their ids."""
+        self.partners: dict[bytes, Partners] = {}
+        """The queued commands that may share a batch command."""
         self.pending: dict[bytes, Pending] = {}
         self._moved: dict[bytes, float] = {}
         """The later deadlines that `expire` has given to pending commands."""
@@ -139,6 +145,11 @@ class BatchStream(StreamSink):
         self.queued[ident] = envelope.entry_head(slot, len(request)), request
         return ident
 
+    def queue_again(self, ident: bytes, command: Queued) -> None:
+        """Send a pending command after all, because the batch that replaced it has had no effect on it."""
+        self.queued[ident] = command
+        self._owner.flush()
+
     def _set_high(self, number: int) -> None:
         """Begin the next 128 ids. The cached heads are dropped, because their sizes include the length of an id."""
         self._high = envelope.varint(number >> 7)
@@ -155,6 +166,10 @@ class BatchStream(StreamSink):
 
     def flush(self) -> None:
         """Encode the queued commands, in messages within the limits, and pass them to the engine."""
+        if self.partners:
+            partners, self.partners = self.partners, {}
+            if len(partners) > 1 and not self.closed:
+                share(self, partners)
         queued, self.queued = self.queued, {}
         if self.closed:
             return
@@ -181,9 +196,7 @@ class BatchStream(StreamSink):
             self._engine.send_data(self.stream, grpc.message_frame(b"".join(parts)))
         except StreamError as error:
             for ident in idents:
-                entry = self.pending.pop(ident, None)
-                if entry is not None and not entry[0].done():
-                    entry[0].set_exception(ConnectionLost(str(error), not_processed=True))
+                self.fail(ident, ConnectionLost(str(error), not_processed=True))
 
     def send_now(self, slot: int, request: bytes) -> tuple[bytes, bytes] | None:
         """Send a command at once, in its own message. Return how its response ends, and the tag of that.
@@ -337,21 +350,26 @@ class BatchStream(StreamSink):
     def fail_all(self, error: RpcError) -> None:
         """Fail every command; those never sent get `not_processed`."""
         self.closed = True
-        pending, self.pending = self.pending, {}
-        for ident, (future, *_) in pending.items():
-            if not future.done():
-                # Each future needs its own exception object, because an exception collects tracebacks.
-                sure = error.not_processed or ident in self.queued
-                if isinstance(error, ConnectionLost):
-                    future.set_exception(ConnectionLost(error.details, not_processed=sure))
-                else:
-                    future.set_exception(type(error)(error.status, error.details, not_processed=sure))
+        for ident in list(self.pending):
+            self.fail(ident, error)
+
+    def fail(self, ident: bytes, error: RpcError) -> None:
+        """Fail a command with a copy of `error`, unless the command has ended."""
+        entry = self.pending.pop(ident, None)
+        if entry is None or entry[0].done():
+            return
+        # Each future needs its own exception object, because an exception collects tracebacks.
+        sure = error.not_processed or ident in self.queued
+        if isinstance(error, ConnectionLost):
+            entry[0].set_exception(ConnectionLost(error.details, not_processed=sure))
+        else:
+            entry[0].set_exception(type(error)(error.status, error.details, not_processed=sure))
 
     def expire(self, now: float) -> float | None:
         """Fail the commands whose deadline has passed. Return the next deadline, or None if nothing is pending."""
         earlier, self._moved = self._moved, {}
         for ident, (future, _, deadline, leeway) in list(self.pending.items()):
-            if deadline > now:
+            if deadline > now or ident not in self.pending:
                 continue
             later = earlier.get(ident, deadline)
             if later <= now:

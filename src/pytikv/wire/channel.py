@@ -24,6 +24,7 @@ from pytikv.wire.config import ChannelConfig
 from pytikv.wire.errors import ConnectionLost, RpcError, Status
 from pytikv.wire.progress import Leeway
 from pytikv.wire.request_headers import Metadata
+from pytikv.wire.shared_commands import Partners
 
 __all__ = ["ChannelConfig", "ClientChannel", "Metadata"]
 
@@ -35,13 +36,16 @@ _SENT_TOGETHER: Final = 32
 class ClientChannel(ClientConnection):
     """A gRPC channel to one address. All methods must run in the event loop that called `connect`."""
 
-    async def batch(self, slot: int, request: bytes, deadline: float, leeway: Leeway = None) -> bytes:
+    async def batch(
+        self, slot: int, request: bytes, deadline: float, leeway: Leeway = None, partners: Partners | None = None
+    ) -> bytes:
         """Send one command over BatchCommands and return the serialized response.
 
         `slot` is the field number in the `oneof` of BatchCommandsRequest, `request` the serialized command. Raises
         RpcError: DEADLINE_EXCEEDED at `deadline`, UNIMPLEMENTED (not processed) if the server does not know the
         command. If the caller is cancelled, the server may still execute the command. With `leeway`, the progress of
-        transfers moves the deadline (`wire.progress`).
+        transfers moves the deadline (`wire.progress`). Commands with equal `partners` may be sent as one
+        (`wire.shared_commands`).
         """
         batch = self._batch
         if batch is None or batch.closed:
@@ -70,6 +74,8 @@ class ClientChannel(ClientConnection):
             self.check_room()
             future = self.rt.create_future()
             ident = batch.submit(slot, request, future, deadline, leeway)
+            if partners is not None:
+                batch.partners[ident] = partners
             if not self._exclusive and len(batch.queued) >= _SENT_TOGETHER:
                 self._flush_turn()
             elif not self._flush_queued:

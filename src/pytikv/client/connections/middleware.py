@@ -25,7 +25,7 @@ RPCs to PD are limited and recorded, but not intercepted. Streams (timestamps) u
 """
 
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from pytikv._support.interrupts import pass_interrupt
 from pytikv.calls.interceptors import Interceptor, Proceed, RpcInfo
@@ -54,6 +54,7 @@ from pytikv.wire.batch_commands import Tell
 from pytikv.wire.channel import ClientChannel, Metadata
 from pytikv.wire.errors import ConnectionLost, MessageTooLarge, RpcError, Status
 from pytikv.wire.progress import Leeway
+from pytikv.wire.shared_commands import Partners
 from pytikv.wire.ways import split_way
 
 _STORE_SERVICE: Final = b"/tikvpb.Tikv/"
@@ -80,6 +81,12 @@ _SIDE_HOLDERS: Final[dict[object, type]] = {
 }
 
 
+class _SendCommand(Protocol):
+    def __call__(
+        self, slot: int, request: bytes, deadline: float, leeway: Leeway = None, partners: Partners | None = None
+    ) -> Coroutine[Any, Any, bytes]: ...
+
+
 class MiddlewareChannel:
     """A channel that passes each request through the middleware. It has `batch` and `unary` like a `ClientChannel`.
 
@@ -97,9 +104,7 @@ class MiddlewareChannel:
         self._now = pool.now
         self._guard = guard
         self._outer = outer
-        self.batch: Callable[[int, bytes, float, Leeway], Coroutine[Any, Any, bytes]] = (
-            self._intercept if outer else self._send
-        )
+        self.batch: _SendCommand = self._intercept if outer else self._send
         """Sends one command over the BatchCommands stream, and returns the serialized response."""
 
     def post(self, slot: int, request: bytes, deadline: float, tell: Tell) -> bool:
@@ -118,8 +123,8 @@ class MiddlewareChannel:
     ) -> Coroutine[Any, Any, bytes]:
         """Call a unary method, and return the serialized response."""
         if self._outer and path.startswith(_STORE_SERVICE):
-            return self._intercept(0, request, deadline, leeway, path, metadata, max_bytes)
-        return self._send(0, request, deadline, leeway, path, metadata, max_bytes)
+            return self._intercept(0, request, deadline, leeway, None, path, metadata, max_bytes)
+        return self._send(0, request, deadline, leeway, None, path, metadata, max_bytes)
 
     async def _send(
         self,
@@ -127,6 +132,7 @@ class MiddlewareChannel:
         request: bytes,
         deadline: float,
         leeway: Leeway = None,
+        partners: Partners | None = None,
         path: bytes = b"",
         metadata: Metadata = (),
         max_bytes: int | None = None,
@@ -149,7 +155,7 @@ class MiddlewareChannel:
             try:
                 channel = await self._channel(self._way, deadline)
                 if slot:
-                    data = await channel.batch(slot, request, deadline, leeway)
+                    data = await channel.batch(slot, request, deadline, leeway, partners)
                 else:
                     data = await channel.unary(
                         path, request, deadline=deadline, metadata=metadata, max_bytes=max_bytes, leeway=leeway
@@ -227,16 +233,17 @@ class MiddlewareChannel:
         request: bytes,
         deadline: float,
         leeway: Leeway = None,
+        partners: Partners | None = None,
         path: bytes = b"",
         metadata: Metadata = (),
         max_bytes: int | None = None,
     ) -> bytes:
-        """Send a request through the interceptors."""
+        """Send a request through the interceptors. They may change it, so it is never sent with `partners`."""
         met: list[BaseException | None] = []  # the result of each attempt: an error, or None for a response
 
         async def send(rpc: RpcInfo) -> bytes:
             try:
-                data = await self._send(slot, rpc.request, deadline, leeway, path, metadata, max_bytes)
+                data = await self._send(slot, rpc.request, deadline, leeway, None, path, metadata, max_bytes)
             except BaseException as error:
                 met.append(error)
                 raise

@@ -22,6 +22,7 @@ from pytikv.rt.tracebacks import to_keep, to_raise
 from pytikv.wire.channel import ClientChannel, Metadata
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.progress import Leeway
+from pytikv.wire.shared_commands import Partners
 
 _LINGER_S: Final = 1.5  # longer than the period of a quick heartbeat
 _MARGIN_S: Final = 0.1
@@ -66,8 +67,10 @@ class SideChannel:
         self._connect_timeout_s = connect_timeout_s
         self._connection: _Connection | None = None
 
-    async def batch(self, slot: int, request: bytes, deadline: float, leeway: Leeway = None) -> bytes:
-        """See `ClientChannel.batch`. Also raises the errors of `ConnectionPool.channel`."""
+    async def batch(
+        self, slot: int, request: bytes, deadline: float, leeway: Leeway = None, partners: Partners | None = None
+    ) -> bytes:
+        """See `ClientChannel.batch`, but nothing is shared here. Also raises the errors of `ConnectionPool.channel`."""
         return await self._relay(lambda channel: channel.batch(slot, request, deadline, leeway), deadline, leeway)
 
     async def unary(

@@ -107,8 +107,8 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans, HasNoPutIfAbsent):
         """Return a client with other options that shares the connections. None keeps an option.
 
         Further options: service_class, rpc_timeout, match_labels, retry_lost_writes, max_key_size, request_source,
-        resource_group, resource_group_tag, batch_put_bytes, batch_keys, batch_concurrency, sync, isolation, causal,
-        max_entry_bytes, max_txn_bytes, strict, disk_full.
+        resource_group, resource_group_tag, batch_put_bytes, batch_keys, batch_concurrency, share_requests, sync,
+        isolation, causal, max_entry_bytes, max_txn_bytes, strict, disk_full.
 
         `service_class` is an alternative to `timeout`. Raises ConfigError.
         """

@@ -32,6 +32,7 @@ from pytikv.client.requests.by_region import KeyOf, Piece, Send, halves, run_bou
 from pytikv.client.requests.cluster import Cluster, cluster_config, connect_cluster
 from pytikv.client.requests.remote_view import RemoteView
 from pytikv.client.requests.sender import Call, RegionStale
+from pytikv.client.requests.shared_requests import MAX_SHARED_BYTES, join_raw_gets, join_raw_puts
 from pytikv.codec.api import ABOVE_ALL, KeyCodec
 from pytikv.codec.columns import Columns, decode_batch, decode_columns
 from pytikv.codec.hot_raw import UNUSUAL, decode_get, encode_delete, encode_get, encode_pairs, encode_put
@@ -62,6 +63,7 @@ class RemoteRaw(RemoteView):
         self._checked_size = checked_size(config)
         self._cf = config.cf.encode()
         self._get_size = PageSize(config.batch_keys, config.batch_keys)
+        self._get_kind = (join_raw_gets, self._cf) if self.shares_requests else None
 
     @property
     def txn_backend(self) -> TxnBackend:
@@ -89,13 +91,18 @@ class RemoteRaw(RemoteView):
 
     def get(self, key: bytes) -> Coroutine[Any, Any, bytes | None]:
         key = self._prefix + key
-        return self._send(rpcs.RAW_GET, key, encode_get(key, self._cf), _read_get, at_leader=self._reads_at_leader)
+        body = encode_get(key, self._cf)
+        return self._send(rpcs.RAW_GET, key, body, _read_get, at_leader=self._reads_at_leader, kind=self._get_kind)
 
     def put(self, key: bytes, value: bytes, ttl: int) -> Coroutine[Any, Any, None]:
         if self._cf:
             self._check_writable()
         key = self._prefix + key
-        return self._send(rpcs.RAW_PUT, key, encode_put(key, value, ttl, self.config.atomic, self._cf), _read_put)
+        is_atomic = self.config.atomic
+        body = encode_put(key, value, ttl, is_atomic, self._cf)
+        if self.shares_requests and len(body) <= MAX_SHARED_BYTES:
+            return self._send(rpcs.RAW_PUT, key, body, _read_put, kind=(join_raw_puts, self._cf, is_atomic, ttl))
+        return self._send(rpcs.RAW_PUT, key, body, _read_put)
 
     def delete(self, key: bytes) -> Coroutine[Any, Any, None]:
         if self._cf:

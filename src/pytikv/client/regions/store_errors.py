@@ -87,9 +87,14 @@ def check_written(rpc: Rpc, data: bytes) -> None:
     check_text(rpc.read(data).error)
 
 
+def may_have_applied(text: str) -> bool:
+    """Return True if the error text in the response to a raw write does not prove that the write was refused."""
+    return any(mark in text.lower() for mark in _MAY_HAVE_APPLIED)
+
+
 def check_text(text: str) -> None:
     """Raise the error for the text in the response to a write, unless the text is empty."""
-    if any(mark in text.lower() for mark in _MAY_HAVE_APPLIED):
+    if may_have_applied(text):
         error = ServerError(
             f"{_shown(text)}; the write may have been applied", outcome=Outcome.UNDETERMINED, retryable=True
         )

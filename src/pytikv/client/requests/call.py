@@ -45,7 +45,7 @@ class RegionStale(Exception):
 
 
 class FailedAttempt(NamedTuple):
-    """An attempt on the fast path that has failed, before its call had any state."""
+    """An attempt on the fast path that has failed or was refused, before its call had any state."""
 
     region: CachedRegion
     asked: Asked

@@ -9,9 +9,11 @@ encoded for the call.
 In all other cases, `requests.sender` takes over with the result so far (`Call.handed_over`), so that the outcome of a
 write stays known and no request is repeated without need. A call with a user token starts there, because it needs its
 own request with metadata.
+
+Only the fast path shares requests among concurrent calls (`shared_requests`). A call that has failed goes on alone.
 """
 
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Hashable, Sequence
 from functools import cached_property
 from typing import Any, Final, overload
 
@@ -20,7 +22,7 @@ from pytikv.calls.current import Ambient, current_context, end_of_call, stored_a
 from pytikv.client.connections.backoff import TIKV_RPC
 from pytikv.client.connections.middleware import AnyChannel, AnyPool
 from pytikv.client.connections.rpcs import Rpc
-from pytikv.client.regions.cache import CachedRegion
+from pytikv.client.regions.cache import CachedRegion, Route
 from pytikv.client.requests.background_limits import current_limits
 from pytikv.client.requests.by_region import RegionMap
 from pytikv.client.requests.call import Call, FailedAttempt, RegionStale, RpcResult, response_in
@@ -36,6 +38,7 @@ from pytikv.observe.state import ClusterStats
 from pytikv.rt.tracebacks import to_keep
 from pytikv.settings.client_config import ClientConfig
 from pytikv.wire.errors import RpcError
+from pytikv.wire.shared_commands import Partners
 
 _NOTHING: Final = Ambient()
 
@@ -62,6 +65,8 @@ class RemoteView:
         self._channel: Callable[[str, float], Coroutine[Any, Any, AnyChannel]] = cluster.pool.channel
         self._contexts = contexts
         self._reads_at_leader = config.replica_read == "leader" and config.hedge_after_ms is None
+        # An interceptor must see each call's own request. Threads have a connection each, and so never meet.
+        self.shares_requests = config.share_requests and not (cluster.interceptors or self.rt.exclusive_connections)
         cluster.follow(self)
 
     def use_pool(self, pool: AnyPool) -> None:
@@ -143,6 +148,7 @@ class RemoteView:
         extra: Extra = ...,
         *,
         at_leader: bool = ...,
+        kind: Partners | None = ...,
     ) -> T: ...
     @overload
     async def _send[T](
@@ -167,12 +173,14 @@ class RemoteView:
         at_leader: bool = True,
         is_scan: bool = False,
         end: float = 0.0,
+        kind: Partners | None = None,
     ) -> T | Call:
         """Send a command, and return what `read` makes of the response. Raises the TikvError that ends the call.
 
         `to` is the command's only key, or a region from `_fast_region`. Several keys may have to be divided after a
         failure, so then the result is a `Call`, with which the caller sends the same request through the sender.
         `at_leader`: whether to ask the leader first. `end`: the deadline of a call that has begun earlier.
+        `kind`: if the command may share a request, the function that joins it and the options that must be equal.
         """
         now = self._now()
         region: CachedRegion | None = None
@@ -183,27 +191,28 @@ class RemoteView:
             region = self._find_cached(to if self._region_key is None else self._region_key(to), now)
         if region is not None and now < region.leader.store.sound_until:
             route = region.leader
-            if self._ambient() is None:
-                contexts = self._scan_contexts if is_scan else self._contexts
-                deadline = now + contexts.usual_s
+            contexts = self._scan_contexts if is_scan else self._contexts
+            deadline = now + contexts.usual_s
+            if self._ambient() is None and not 0.0 < end < deadline:
                 end = end or now + self.config.timeout
                 context = route.contexts.get(contexts.key) if extra is NO_EXTRA else None
                 if context is None:
                     context = contexts.kept(region.meta, route, extra.fields)
             else:
-                end = end_of_call(now, self.config)
+                end = end or end_of_call(now, self.config)
                 context, deadline = self._ambient_context(region, now, end, extra, is_scan)
             if context:
                 result: RpcResult
                 way = route.store.way
+                partners = None if kind is None else (*kind, self._sharing_key(route, extra))
                 try:
                     channel = await self._channel(way, deadline)
-                    result = await channel.batch(rpc.slot, context + body, deadline, (now, end))
+                    result = await channel.batch(rpc.slot, context + body, deadline, (now, end), partners)
                 except (RpcError, ConnectionFailed) as error:
                     result = to_keep(error)
                 except StillQueued:
                     # Nothing was sent, so the sender queues again while the call has time.
-                    if self._now() >= end_of_call(now, self.config):
+                    if self._now() >= end:
                         raise
                     return await self._hand_over(rpc, to, body, read, extra, self._call(now))
                 except self.rt.Cancelled:
@@ -213,6 +222,12 @@ class RemoteView:
                     return read(data)
                 failed = FailedAttempt(region, (route.peer, result), self._now() - now, way)
         return await self._hand_over(rpc, to, body, read, extra, self._call(now, failed))
+
+    def _sharing_key(self, route: Route, extra: Extra) -> Hashable:
+        """Return a value that is equal for requests whose contexts differ only in their time limits and traces."""
+        whose = current_context()
+        fields = b"" if whose is None else whose.untraced_fields
+        return route, self._contexts.options, extra.fields, fields
 
     async def _send_scan(self, rpc: Rpc, region: CachedRegion, body: bytes, extra: Extra = NO_EXTRA) -> bytes | Call:
         """Like `_send` for a scan, which may outlast `rpc_timeout` as long as its store leads the region."""
@@ -230,7 +245,7 @@ class RemoteView:
     def _ambient_context(
         self, region: CachedRegion, now: float, end: float, extra: Extra, is_scan: bool
     ) -> tuple[bytes, float]:
-        """Return the context and the attempt's deadline for a call with ambient settings, which ends at `end`.
+        """Return the context and the attempt's deadline for a call with ambient settings or little time.
 
         The context is empty if the call has no time left or a user token.
         """

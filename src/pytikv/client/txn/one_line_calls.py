@@ -2,6 +2,8 @@
 
 A read takes a new snapshot. A write runs in a transaction of its own, with retries, and needs one timestamp less than
 `run` (decision 0019). The callers refuse such a call inside the block of a transaction (`state.nesting`).
+
+The application sees neither timestamps nor ids of these calls, so concurrent ones may share requests (decision 0025).
 """
 
 from collections.abc import Awaitable, Callable, Coroutine
@@ -21,10 +23,17 @@ class Snapshots(Protocol):
     def snapshot(self, *, cache: bool) -> AsyncSnapshot: ...
 
 
+def new_snapshot(db: Snapshots) -> AsyncSnapshot:
+    """Return the snapshot for one read."""
+    # Nobody reads this snapshot again, and a cache would grow with the rows of a query.
+    snapshot = db.snapshot(cache=False)
+    snapshot._is_one_line = True
+    return snapshot
+
+
 def read[T](db: Snapshots, work: Callable[..., Awaitable[T]], *args: object) -> Coroutine[Any, Any, T]:
     """Await `work(snapshot, *args)` with a new snapshot."""
-    # Nobody reads this snapshot again, and a cache would grow with the rows of a query.
-    return _read(db.snapshot(cache=False), work, args)
+    return _read(new_snapshot(db), work, args)
 
 
 async def _read[T](snapshot: AsyncSnapshot, work: Callable[..., Awaitable[T]], args: tuple[object, ...]) -> T:
@@ -48,6 +57,8 @@ async def write[T](
     """
     given = _CHECKED if checks_reads else _UNCHECKED
     if may_ask_for_locks or has_many_rows:
-        return await run_escalating(db, work, *subject, has_many_rows=has_many_rows, **given)
+        return await run_escalating(db, work, *subject, has_many_rows=has_many_rows, is_one_line=True, **given)
     options = db._txn_options(False, given)
-    return await db._run(work, subject, db._attempts(None), lambda: options)
+    tries = db._attempts(None)
+    tries.is_one_line = True
+    return await db._run(work, subject, tries, lambda: options)

@@ -6,6 +6,7 @@ With isolation `RC` and no given timestamp, each read fetches its own instead.
 `reads.snapshot_reader` reads keys, and `reads.scan` reads ranges.
 """
 
+import math
 from collections.abc import Coroutine, Generator, Iterable, Sequence
 from typing import Any
 
@@ -38,6 +39,7 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
         "_backend",
         "_begun_s",
         "_connection",
+        "_is_one_line",
         "_last_ts",
         "_loads",
         "_options",
@@ -56,6 +58,7 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
         self._backend = backend
         self._ts = self._last_ts = ts
         self._options = options
+        self._is_one_line = False
         self._reader: engine.SnapshotReader | None = None
         self._loads: SharedLoads | None = None
         if ts is not None and (spare := backend.shared.get(SPARE)) is not None:
@@ -112,7 +115,11 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
         deadline = end_of_call(self._begun_s, self._backend.config)
         ts = self._ts
         if ts is None:
-            ts = self._last_ts = await self._backend.timestamp(deadline)
+            ts = await self._backend.timestamp(deadline)
+            if self._is_one_line and self._backend.fast_writes is not None and self._backend.config.share_requests:
+                # The last timestamp in PD's response is as valid as this one, and reads at it can share a request.
+                ts = await self._backend.low_resolution_timestamp(math.inf, deadline)
+            self._last_ts = ts
         else:
             refuse_unix_time(ts, self._backend.rt.time())
             await self._backend.validate_read_ts(ts, deadline)

@@ -94,7 +94,9 @@ def reader_of(txn: object) -> BlockingReader | AsyncReader:
 def _reader_of(txn: object) -> BlockingReader | AsyncReader:
     if isinstance(txn, _BLOCKING + _ASYNC):
         return txn
-    if isinstance(txn, _CLIENTS):
+    if isinstance(txn, AsyncTransactionClient):
+        return one_line_calls.new_snapshot(txn)
+    if isinstance(txn, TransactionClient):
         # Nobody reads this snapshot again, and a cache would grow with the rows of a query.
         return txn.snapshot(cache=False)
     raise no_transaction(txn)

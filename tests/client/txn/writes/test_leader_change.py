@@ -46,7 +46,7 @@ class ThreeStores:
                 def __init__(self, model: Any, address: str) -> None:
                     self.model, self.address = model, address
 
-                async def batch(self, slot: int, request: bytes, deadline: float, leeway: object = None) -> bytes:
+                async def batch(self, slot: int, request: bytes, deadline: float, *_: object) -> bytes:
                     return three.serve(self.address, SLOTS[slot], request)
 
             async def channel(self, address: str, deadline: float) -> Any:

@@ -108,6 +108,13 @@ class Dying:
     async def send(self, rpc: Any, region: Any, request: Any, call: Any, *context: Any) -> Any:
         return await self._step(lambda: self._inner.send(rpc, region, request, call, *context))
 
+    @property
+    def fast_writes(self) -> Any:
+        return self._inner.fast_writes and self
+
+    async def prewrite_once(self, *arguments: Any) -> Any:
+        return await self._step(lambda: self._inner.prewrite_once(*arguments))
+
     async def _step(self, do: Callable[[], Any]) -> Any:
         if self.is_dead:
             raise ClientClosed("it is dead")

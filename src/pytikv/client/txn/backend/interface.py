@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import dataclasses
 import importlib
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Hashable, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from pytikv.client.lifetime import Backend
@@ -33,10 +33,11 @@ if TYPE_CHECKING:
     from pytikv.client.connections.rpcs import Rpc
     from pytikv.client.regions.features import Feature
     from pytikv.client.requests.by_region import Piece
-    from pytikv.client.requests.call import Call
+    from pytikv.client.requests.call import Call, FailedAttempt
     from pytikv.client.watch.feed import Feed
     from pytikv.client.watch.stores import Stores
     from pytikv.codec.api import KeyCodec
+    from pytikv.proto.kvrpcpb_pb2 import PrewriteRequest
     from pytikv.settings.url import Target
 
 
@@ -95,6 +96,27 @@ class GcBarrier(NamedTuple):
     """The keyspace, if PD keeps separate safe points for it. None for a barrier of the cluster."""
 
 
+class FastWrites(Protocol):
+    """Sends a 1PC request of a cluster on the fast path, without the state for retries."""
+
+    def write_region(self, start_key: bytes, end_key: bytes) -> Any:
+        """Return the region of a non-empty range if a write in that range can take the fast path, otherwise None."""
+        ...
+
+    def write_partners(self, region: Any, context: RequestContext) -> Hashable | None:
+        """Return a value that is equal for calls that may share a request. None if the present call must not share."""
+        ...
+
+    async def prewrite_once(
+        self, region: Any, request: PrewriteRequest, context: RequestContext, deadline: float
+    ) -> Timestamp | FailedAttempt | None:
+        """Make one attempt, and return the commit timestamp.
+
+        Otherwise return the attempt for `Call.handed_over`, or None if none could be made.
+        """
+        ...
+
+
 class TxnBackend(Backend, Protocol):
     """What transactions need from a cluster or an embedded store.
 
@@ -112,6 +134,11 @@ class TxnBackend(Backend, Protocol):
 
     prewrite_bytes: int
     """Bytes of keys and values in one prewrite request. Writes that fit into one request can use 1PC."""
+
+    @property
+    def fast_writes(self) -> FastWrites | None:
+        """None for an embedded store, which has no requests to save."""
+        ...
 
     def with_config(self, config: ClientConfig) -> TxnBackend:
         """Return a view with other options that shares the connections."""

@@ -90,8 +90,8 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
         """Return a client with other options that shares the connections. None keeps an option.
 
         Further options: service_class, rpc_timeout, match_labels, request_source, resource_group, resource_group_tag,
-        batch_concurrency, sync, isolation, causal, max_entry_bytes, max_txn_bytes, strict, disk_full. `service_class`
-        is an alternative to `timeout`. Raises ConfigError.
+        batch_concurrency, share_requests, sync, isolation, causal, max_entry_bytes, max_txn_bytes, strict, disk_full.
+        `service_class` is an alternative to `timeout`. Raises ConfigError.
         """
         return type(self)(
             self._core.with_options(timeout=timeout, replica_read=replica_read, priority=priority, **options), self._rt

@@ -46,6 +46,10 @@ class Retry(Protocol):
     def admit(self, writes: TransactionWrites, read_ranges: Sequence[ReadRange], start_ts: int) -> None:
         """Raise WriteConflict if the attempt should wait for its turn."""
 
+    def has_partners(self) -> bool:
+        """Return True if the attempt is a one-line write that may find others with which to share a request."""
+        ...
+
     def can_avoid(self, writes: TransactionWrites, key: bytes) -> bool:
         """Return True if the commit should fail at a lock on `key`, because the retry can use another key."""
         ...
@@ -269,6 +273,10 @@ class TransactionWrites:
             self.nest.warn_of_repetition()
         if self.retry is not None:
             self.retry.admit(self, read_ranges, start_ts)
+
+    def has_partners(self) -> bool:
+        """See `Retry`."""
+        return self.retry is not None and self.retry.has_partners()
 
     def can_avoid(self, key: bytes) -> bool:
         """Return True if the commit should fail at a lock on `key`, because the retry can use another key."""

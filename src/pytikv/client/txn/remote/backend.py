@@ -15,12 +15,12 @@ from __future__ import annotations
 import contextlib
 import copy
 import functools
-from collections.abc import Iterable, Sequence
+from collections.abc import Hashable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from google.protobuf.message import DecodeError, Message
 
-from pytikv.calls.current import end_of_call, forget_ambient
+from pytikv.calls.current import current_context, end_of_call, forget_ambient
 from pytikv.client.connections import backoff, rpcs
 from pytikv.client.connections.rpc_errors import fatal_error, is_transient, lost_write
 from pytikv.client.connections.rpcs import Rpc
@@ -32,10 +32,11 @@ from pytikv.client.regions.request_forms import fit_to_stores, possible_forms
 from pytikv.client.regions.store_errors import check_pairs
 from pytikv.client.regions.stores import CachedStore
 from pytikv.client.requests.by_region import RegionMap
-from pytikv.client.requests.call import Call, RegionStale
+from pytikv.client.requests.call import Call, FailedAttempt, RegionStale
 from pytikv.client.requests.cluster import Cluster, cluster_config, connect_cluster
 from pytikv.client.requests.contexts import NO_EXTRA, PRIORITIES, Extra
 from pytikv.client.requests.remote_view import RemoteView
+from pytikv.client.requests.shared_requests import join_gets
 from pytikv.client.resilience.guard import Refused
 from pytikv.client.txn.backend.interface import DEFAULT_CONTEXT, STOP_SAFE_TIMESTAMP, GcBarrier, RequestContext
 from pytikv.client.txn.backend.shared_state import Shared, new_shared
@@ -168,7 +169,10 @@ class RemoteTxn(RemoteView):
         extra = NO_EXTRA if context is DEFAULT_CONTEXT else self._extra(context)
         read = rpcs.KV_GET.read if need_commit_ts else _read_get
         if call is None:
-            return await self._send(rpcs.KV_GET, key, body, read, extra, at_leader=self._is_at_leader(extra))
+            # A batch treats locks differently at the latest timestamp, and returns no commit timestamps.
+            may_share = self.shares_requests and version != MAX_TIMESTAMP and not need_commit_ts
+            kind = (join_gets, version) if may_share else None
+            return await self._send(rpcs.KV_GET, key, body, read, extra, at_leader=self._is_at_leader(extra), kind=kind)
         return read(await self._send_with_care(rpcs.KV_GET, key, body, call, extra))
 
     def fast_region(self, start_key: bytes, end_key: bytes, context: RequestContext) -> Any:
@@ -221,12 +225,38 @@ class RemoteTxn(RemoteView):
                 await fit_to_stores(request, (form,), self._cluster.stores, call.backoffer.deadline)
         extra = NO_EXTRA if context is DEFAULT_CONTEXT else self._extra(context)
         body = request.SerializeToString()
-        if rpc.slot in _FAST_WRITES and extra.is_kept and self._is_usual(call):
+        if rpc.slot in _FAST_WRITES and extra.is_kept and call.handed_over is None and self._is_usual(call):
             answer = await self._send(rpc, region, body, rpc.read, extra, end=call.backoffer.deadline)
             if not isinstance(answer, Call):
                 return answer
             call.handed_over = answer.handed_over
         return rpc.read(await self._sender.send(rpc, region, body, call, extra))
+
+    @property
+    def fast_writes(self) -> RemoteTxn:
+        return self
+
+    def write_region(self, start_key: bytes, end_key: bytes) -> Any:
+        return self._fast_region(start_key, end_key)
+
+    def write_partners(self, region: Any, context: RequestContext) -> Hashable | None:
+        whose = current_context()
+        if not self.shares_requests or (whose is not None and whose.user_token is not None):
+            return None
+        return self._sharing_key(region.leader, NO_EXTRA if context is DEFAULT_CONTEXT else self._extra(context))
+
+    async def prewrite_once(
+        self, region: Any, request: kvrpcpb.PrewriteRequest, context: RequestContext, deadline: float
+    ) -> Timestamp | FailedAttempt | None:
+        extra = NO_EXTRA if context is DEFAULT_CONTEXT else self._extra(context)
+        route = region.leader
+        data = await self._send(rpcs.KV_PREWRITE, region, request.SerializeToString(), bytes, extra, end=deadline)
+        if isinstance(data, Call):
+            return data.handed_over
+        response = rpcs.KV_PREWRITE.read(data)
+        if (commit_ts := response.one_pc_commit_ts) and not response.errors:
+            return Timestamp(commit_ts)
+        return FailedAttempt(region, (route.peer, data), 0.0, route.store.way)
 
     async def post(
         self, rpc: Rpc, region: Any, request: Message, call: Call, context: RequestContext, tell: Tell

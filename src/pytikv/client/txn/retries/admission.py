@@ -108,6 +108,10 @@ class Admission:
         self._last_start = arrival.at
         return True
 
+    def has_several(self) -> bool:
+        """Return True if more than one first attempt is running."""
+        return len(self._running) > 1
+
     async def wait(self, arrival: Arrival, until: float) -> bool:
         """Wait for a call's batch. Return False if the time is over, and its attempt would only add contention."""
         backlog = self._suspects if self._is_suspect(arrival) else self._others

@@ -80,6 +80,8 @@ class Attempts:
     """Whether a retry with other keys does not count toward the limit of attempts."""
     guesses_new_keys = False
     """Whether the caller answers KeyExists with another transaction, so that this call has not failed."""
+    is_one_line = False
+    """Whether the application never sees the transactions, so that they may commit under the id of another."""
     locks_first = False
     """Whether the running attempt locks keys before its reads."""
     _options: TxnOptions
@@ -245,6 +247,11 @@ class Attempts:
             return
         if writes.held is not None or (self._may_queue(writes) and self._has_time_to_queue()):
             writes.range_locks = ranges
+
+    def has_partners(self) -> bool:
+        """Return True if the attempt is a one-line write that may find others with which to share a request."""
+        # Only a first attempt has an arrival. A retry may fail again, or may follow the rollback of a shared request.
+        return self.is_one_line and self._arrival is not None and self._backend.shared[Admission].has_several()
 
     def _may_queue(self, writes: TransactionWrites) -> bool:
         takes_turns = writes.pipeline is None and not _is_inner(writes)

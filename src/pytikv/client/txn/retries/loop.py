@@ -86,10 +86,16 @@ def _keeps_conflicting(tries: Attempts) -> bool:
 
 
 async def run_escalating[T](
-    db: Runner, work: Callable[..., Awaitable[T]], *args: object, has_many_rows: bool = False, **given: object
+    db: Runner,
+    work: Callable[..., Awaitable[T]],
+    *args: object,
+    has_many_rows: bool = False,
+    is_one_line: bool = False,
+    **given: object,
 ) -> T:
     """Like `db.run`, for work that locks what it reads if its transaction is pessimistic."""
     tries, has_asked, waits_s = db._attempts(None), False, iter(_WAITS_S)
+    tries.is_one_line = is_one_line
 
     async def attempt(txn: AsyncTransaction, *args: object) -> T:
         nonlocal has_asked

@@ -6,6 +6,7 @@
 * A commit or a lock is *in doubt* if its request may have taken effect, but the response was lost.
 * A *heartbeat* extends the TTL of the primary's lock.
 * A commit *withdraws* if it releases its locks to wait for a pessimistic lock, and then starts again with a new id.
+* A *group* is several one-line writes that commit with one request. They are its *members*.
 * *Retry locks* are pessimistic locks that an optimistic retry takes before it reads. Its prewrite *takes them over*.
 
 For example, an optimistic transaction commits 1,000 keys in two regions:

@@ -65,7 +65,6 @@ from pytikv.client.txn.writes.plan import (
     HEARTBEAT_BYTES,
     CommitParams,
     CommitPlan,
-    choose_protocol,
     commit_bytes,
     max_commit_ts,
     mutation_key,
@@ -86,7 +85,8 @@ from pytikv.errors import (
 )
 from pytikv.observe.telemetry import as_step
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.types import KeyRange, Timestamp
+from pytikv.rt.tracebacks import bare_copy
+from pytikv.types import LOGICAL_BITS, KeyRange, Timestamp
 
 _AGE_MAX_S: Final = 24 * 3600.0
 _PREWRITE_MS: Final = 250  # conditions that run out sooner than this are renewed before the prewrite
@@ -161,7 +161,7 @@ class Committer:
     backend: TxnBackend
     options: TxnOptions
     params: CommitParams
-    """The caller sets the primary, start_ts, for_update_ts and TTL. The committer sets the rest."""
+    """The caller sets the primary, start_ts, for_update_ts, TTL and protocol. `prepare` sets the rest."""
     plan: CommitPlan
     """The plan has at least one mutation."""
     begun_s: float
@@ -176,7 +176,11 @@ class Committer:
     conditions: Collection[Condition] = ()
     appends: Appends | None = None
     """One of the conditions, if the transaction has appended to a log."""
+    is_prepared: bool = False
+    """Whether the caller has run `prepare`."""
     is_in_doubt: bool = False
+    lookup_error: TikvError | None = None
+    """Why the primary key could not be asked for an outcome that was in doubt."""
     outcome: Outcome = _NOT_APPLIED
     commit_ts: Timestamp | None = None
     context: RequestContext = dataclasses.field(init=False)
@@ -191,49 +195,43 @@ class Committer:
         self.conditions = conditions
         try:
             await self._run(call)
-        except TikvError as error:
-            await self._end_failed(call if error.outcome is _NOT_APPLIED else None)
-            if self.outcome is _APPLIED:
-                logger.info("transaction %d is committed, but a later step failed: %s", self.params.start_ts, error)
-                return
-            if self.outcome is Outcome.UNDETERMINED:
-                raise undetermined(self.params.start_ts, error, self.params.primary) from error
-            error.outcome = _NOT_APPLIED
-            raise
-        except BaseException:
-            await self._end_failed(None)
-            raise
+        except BaseException as error:
+            if not await self.end_after(error, call):
+                raise
         finally:
             if self.beat is not None:
                 Heartbeats.of(self.backend).end(self.beat)
             # This breaks a reference cycle, so that the written data is freed at once.
             del self.prewrite
 
+    async def end_after(self, error: BaseException, call: Call | None) -> bool:
+        """Determine the outcome of a commit that has failed, and remove its locks.
+
+        Return True if the commit has succeeded after all, and False if the caller must raise `error`. Raises
+        CommitUndetermined in place of a TikvError.
+        """
+        if not isinstance(error, TikvError):
+            await self._end_failed(None)
+            return False
+        await self._end_failed(call if error.outcome is _NOT_APPLIED else None)
+        if self.outcome is _APPLIED:
+            logger.info("transaction %d is committed, but a later step failed: %s", self.params.start_ts, error)
+            return True
+        if self.outcome is Outcome.UNDETERMINED:
+            raise undetermined(self.params.start_ts, error, self.params.primary) from error
+        error.outcome = _NOT_APPLIED
+        return False
+
     async def _run(self, call: Call) -> None:
         backend, options, params = self.backend, self.options, self.params
-        visibility = backend.shared.get(Visibility) or Visibility.of(backend)
-        # Garbage collection may have removed a conflicting deletion.
-        if not visibility.allows(params.start_ts):
-            await visibility.ensure(params.start_ts, call.backoffer.deadline)
         if self.flushed is not None:
+            # Garbage collection may have removed a conflicting deletion.
+            await Visibility.of(backend).ensure(params.start_ts, call.backoffer.deadline)
             await self._commit_primary(await self._new_commit_ts(call), call)
             await self._resolve_flushed(int(self.commit_ts or 0))
             return
-        # This must happen before anything is sent. Later, others might commit what this client reports as failed.
-        if (age_s := backend.rt.now() - self.begun_s) > _AGE_MAX_S:
-            raise _too_old(age_s)
-        if self.conditions:
-            await self._renew_conditions()
-        if self.broken is None and self.check is None:
-            params.is_async_commit, params.is_one_pc = choose_protocol(self.plan, options)
-        if params.is_async_commit or params.is_one_pc:
-            if not options.causal or options.commit_wait_until is not None:
-                # Above a new timestamp, so that transactions that begin after the commit read at a later timestamp.
-                params.min_commit_ts = await later_timestamp(backend, options, call) + 1
-            elif self.conditions:
-                # A condition may have been checked after start_ts, and says nothing about the time before that.
-                params.min_commit_ts = await backend.low_resolution_timestamp(math.inf, call.backoffer.deadline) + 1
-            self._let_stores_commit()
+        if not self.is_prepared:
+            await prepare(backend, options, params, self.begun_s, self.conditions, call.backoffer.deadline)
         if len(self.plan.mutations) >= options.presplit_keys:
             await presplit(backend, self.plan, options, call)
         is_large = self.plan.size > BASE_TTL_BYTES or (self.check is not None and self.check.is_large)
@@ -253,25 +251,6 @@ class Committer:
             self._on_committed(self.prewrite.one_pc_commit_ts)
         else:
             await self._commit_locks(call)
-
-    async def _renew_conditions(self) -> None:
-        """Renew the conditions that may run out during the prewrite."""
-        soon_ms = int((self.backend.rt.now() - self.begun_s) * 1000) + _PREWRITE_MS
-        soon = self.params.start_ts + Timestamp.compose(soon_ms)
-        if due := [condition for condition in self.conditions if condition.holds_until() <= soon]:
-            renewals = [partial(condition.renew, self.params.start_ts) for condition in due]
-            await run_bounded(self.backend.rt, renewals, self.backend.config.batch_concurrency)
-
-    def _let_stores_commit(self) -> None:
-        """Set the parameters with which the stores can choose the commit timestamp, in async commit and 1PC."""
-        params = self.params
-        if params.is_async_commit and len(self.plan.keys) > 1:
-            params.secondaries = [key for key in self.plan.keys if key != params.primary]
-        elapsed_ms = int((self.backend.rt.now() - self.begun_s) * 1000)
-        params.max_commit_ts = max_commit_ts(params.start_ts, elapsed_ms, self.options.async_commit_window_ms)
-        for condition in self.conditions:
-            # A limit of 0 would mean none. A limit that has passed makes the store fall back to 2PC.
-            params.max_commit_ts = min(params.max_commit_ts, max(params.start_ts, condition.holds_until() - 1))
 
     async def _commit_locks(self, call: Call) -> None:
         """The second phase, after a prewrite that has left locks."""
@@ -447,6 +426,7 @@ class Committer:
                     self.outcome = _NOT_APPLIED
         except TikvError as error:
             logger.info("the outcome of transaction %d is still unknown: %s", start_ts, error)
+            self.lookup_error = bare_copy(error)
         finally:
             await self._submit(finish, "end of a commit with an unknown outcome")
 
@@ -467,6 +447,46 @@ class Committer:
             logger.info(_CLOSED, self.params.start_ts)
 
 
+# --- before the prewrite ----------------------------------------------------------------------------------------------
+
+
+async def prepare(
+    backend: TxnBackend,
+    options: TxnOptions,
+    params: CommitParams,
+    begun_s: float,
+    conditions: Collection[Condition],
+    deadline: float,
+) -> None:
+    """Check that a commit may be sent, and limit the commit timestamp in `params` if the stores will choose it."""
+    start_ts, now = params.start_ts, backend.rt.now
+    visibility = backend.shared.get(Visibility) or Visibility.of(backend)
+    # Garbage collection may have removed a conflicting deletion.
+    if not visibility.allows(start_ts):
+        await visibility.ensure(start_ts, deadline)
+    # This must happen before anything is sent. Later, others might commit what this client reports as failed.
+    if (age_s := now() - begun_s) > _AGE_MAX_S:
+        raise _too_old(age_s)
+    if conditions:
+        soon = start_ts + ((int(age_s * 1000) + _PREWRITE_MS) << LOGICAL_BITS)
+        if due := [partial(one.renew, start_ts) for one in conditions if one.holds_until() <= soon]:
+            await run_bounded(backend.rt, due, backend.config.batch_concurrency)
+    if not (params.is_async_commit or params.is_one_pc):
+        return
+
+    if not options.causal or options.commit_wait_until is not None:
+        # Above a new timestamp, so that transactions that begin after the commit read at a later timestamp.
+        params.min_commit_ts = await later_timestamp(backend, options, deadline) + 1
+    elif conditions:
+        # A condition may have been checked after start_ts, and says nothing about the time before that.
+        params.min_commit_ts = await backend.low_resolution_timestamp(math.inf, deadline) + 1
+    elapsed_ms = int((now() - begun_s) * 1000)
+    params.max_commit_ts = max_commit_ts(start_ts, elapsed_ms, options.async_commit_window_ms)
+    for condition in conditions:
+        # A limit of 0 would mean none. A limit that has passed makes the store fall back to 2PC.
+        params.max_commit_ts = min(params.max_commit_ts, max(start_ts, condition.holds_until() - 1))
+
+
 # --- commit ts --------------------------------------------------------------------------------------------------------
 # The timestamps of a commit: above start_ts, `commit_wait_until` and what the store demands.
 #
@@ -477,11 +497,11 @@ class Committer:
 _LEAP: Final = Timestamp.compose(3_600_000)
 
 
-def later_timestamp(backend: TxnBackend, options: TxnOptions, call: Call) -> Coroutine[Any, Any, Timestamp]:
+def later_timestamp(backend: TxnBackend, options: TxnOptions, deadline: float) -> Coroutine[Any, Any, Timestamp]:
     """Return a new timestamp that is larger than the option `commit_wait_until`."""
     if options.commit_wait_until is None:
-        return backend.timestamp(call.backoffer.deadline)
-    return _above(options.commit_wait_until, options.commit_wait_timeout_ms, backend, call)
+        return backend.timestamp(deadline)
+    return _above(options.commit_wait_until, options.commit_wait_timeout_ms, backend, backend.call(deadline))
 
 
 async def _above(until: int, timeout_ms: int, backend: TxnBackend, call: Call) -> Timestamp:
@@ -516,7 +536,7 @@ async def new_commit_ts(
             "check the clocks"
         )
     while True:
-        commit_ts = await later_timestamp(backend, options, call)
+        commit_ts = await later_timestamp(backend, options, call.backoffer.deadline)
         if commit_ts <= start_ts:
             raise InvalidArgument(f"start_ts {start_ts} is in the future: PD's time is {int(commit_ts)}")
         if options.commit_ts_check is not None and not options.commit_ts_check(commit_ts):

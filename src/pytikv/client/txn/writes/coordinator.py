@@ -1,6 +1,8 @@
 """Prepares the commit of a transaction that has writes or locks, and restarts a commit that has withdrawn.
 
-After the preliminary checks, an embedded store may commit directly. Otherwise a `Committer` runs the protocol.
+After the preliminary checks, an embedded store may commit directly. In a cluster, a small optimistic commit sends its
+1PC request at once, together with others if it is a one-line write (`shared_commits`). For all other commits, and if
+that request does not succeed, a `Committer` runs the protocol.
 """
 
 import dataclasses
@@ -9,12 +11,13 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, Protocol
 
-from pytikv.calls.current import deadline
+from pytikv.calls.current import deadline, end_of_call
 from pytikv.client.connections import backoff
 from pytikv.client.connections.rpcs import KV_PESSIMISTIC_LOCK
 from pytikv.client.regions.features import Feature
 from pytikv.client.requests.call import Call
-from pytikv.client.txn.backend.interface import RequestContext, TxnBackend
+from pytikv.client.requests.shared_requests import MAX_SHARED_BYTES
+from pytikv.client.txn.backend.interface import FastWrites, RequestContext, TxnBackend
 from pytikv.client.txn.backend.key_batches import for_each_batch
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.txn.options import ASSERTION_LEVELS, TxnOptions, at_leaders
@@ -31,7 +34,7 @@ from pytikv.client.txn.state.buffer import ASSERT_EXIST, MUST_NOT_EXIST, UNCHANG
 from pytikv.client.txn.state.conditions import Condition
 from pytikv.client.txn.state.savepoint import Savepoints
 from pytikv.client.txn.writes.cleanup import release_locks
-from pytikv.client.txn.writes.committer import Committer, DirectCommit
+from pytikv.client.txn.writes.committer import Committer, DirectCommit, prepare
 from pytikv.client.txn.writes.pessimistic import PessimisticLocks
 from pytikv.client.txn.writes.pipelined import Pipeline
 from pytikv.client.txn.writes.plan import (
@@ -41,17 +44,21 @@ from pytikv.client.txn.writes.plan import (
     add_missing,
     broken_assertion,
     choose_primary,
+    choose_protocol,
     is_locked_by_prewrite,
     is_only_checked,
     lock_ttl_ms,
     mutation_key,
     plan_mutations,
+    prewrite_request,
     taking_over,
     without_constraint_checks,
 )
 from pytikv.client.txn.writes.prewrite import MustWithdraw, settle_locks
 from pytikv.client.txn.writes.retry_locks import HeldKeys
+from pytikv.client.txn.writes.shared_commits import Member, SharedCommits
 from pytikv.errors import AssertionFailed, KeyExists, Outcome, TikvError, WriteConflict, format_key
+from pytikv.observe.telemetry import current_record
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import Timestamp
 
@@ -85,6 +92,10 @@ class Writes(Protocol):
     def check_commit(self, read_ranges: Sequence[ReadRange], start_ts: int) -> None:
         """Raise an error if the commit must not go on."""
 
+    def has_partners(self) -> bool:
+        """Return True if the transaction is a one-line write that may find others with which to share a request."""
+        ...
+
     def can_avoid(self, key: bytes) -> bool:
         """Return True if the commit should fail at a lock on `key`, because the retry can use another key."""
         ...
@@ -113,7 +124,7 @@ class CommitCoordinator:
     async def commit(self, conditions: Collection[Condition]) -> None:
         """Commit while `conditions` hold."""
         writes = self.writes
-        backend, locks, pipeline = writes.backend, writes.locks, writes.pipeline
+        backend, locks = writes.backend, writes.locks
         check: ReadCheck | None = None
         committer: Committer | None
         try:
@@ -137,17 +148,14 @@ class CommitCoordinator:
                     self.appends = condition
             if directly is not None and await self._commit_directly(directly, check):
                 return
-            call = backend.call()
-            # A causal commit does not ask PD, so its for_update_ts must not be ahead of PD's clock.
-            if locks is not None and self.options.causal:
-                await locks.catch_up(call)
-            if self.appends is not None:
-                self.newest_ts = await backend.low_resolution_timestamp(math.inf, call.backoffer.deadline)
-            if pipeline is not None and pipeline.has_flushed:
-                self._point_to_flushed_entries()
-                committer = await pipeline.committer(call)
+            if check is None and (fast := backend.fast_writes) is not None and self._is_plain():
+                rest = await self._commit_at_once(fast, conditions)
+                if rest is None:
+                    return
+                committer, call = rest
             else:
-                committer = self._committer(check)
+                call = backend.call()
+                committer = await self._first_committer(check, call)
         except BaseException:
             # No committer exists yet that would release the locks.
             if locks is not None:
@@ -178,6 +186,95 @@ class CommitCoordinator:
                 raise
             # Report the range that the application has read, instead of its internal range lock key.
             raise must_wait(*writes.range_locks[error.key], self.read_ts) from None
+
+    def _is_plain(self) -> bool:
+        """Return True if the commit has no locks and no log entries, and consists of the buffer alone."""
+        writes = self.writes
+        has_locks = writes.locks is not None or writes.held is not None or writes.pipeline is not None
+        return not has_locks and self.appends is None and not writes.range_locks
+
+    async def _commit_at_once(
+        self, fast: FastWrites, conditions: Collection[Condition]
+    ) -> tuple[Committer | None, Call] | None:
+        """Commit with a single attempt of one request, and return None. Otherwise return what is needed to go on.
+
+        Most commits end here, and so never pay for the objects that handle failures.
+        """
+        backend, options = self.writes.backend, self.options
+        end = end_of_call(backend.rt.now(), backend.config)
+        planned = self._plan(None)
+        if planned is None:
+            return None, backend.call(end)
+        params, plan = planned
+        mutations = plan.mutations
+        if not params.is_one_pc or plan.size >= backend.prewrite_bytes or len(mutations) >= options.presplit_keys:
+            return self._optimistic_committer(params, plan, None), backend.call(end)
+
+        try:
+            await prepare(backend, options, params, self.begun_s, conditions, end)
+        except TikvError as error:
+            error.outcome = _NOT_APPLIED
+            raise
+        result = None
+        region = fast.write_region(mutations[0][0], mutations[-1][0] + b"\x00")
+        if region is not None:
+            began = backend.rt.now()
+            if plan.size <= MAX_SHARED_BYTES and self.writes.has_partners():
+                result = await self._commit_shared(fast, region, Member(params, plan, end))
+            if result is None:
+                request = prewrite_request(params, mutations, len(mutations))
+                # This outcome stays if the commit is cancelled.
+                self.outcome = _UNDETERMINED
+                try:
+                    result = await fast.prewrite_once(region, request, options._write_context, end)
+                except BaseException as error:
+                    await self._end_after(error, self._optimistic_committer(params, plan, None))
+                    raise
+            if isinstance(result, Timestamp):
+                self.outcome, self.commit_ts = _APPLIED, result
+                if (record := current_record()) is not None:
+                    record.step("phase", "prewrite", began, backend.rt.now())
+                return None
+
+        committer, call = self._optimistic_committer(params, plan, None), backend.call(end)
+        committer.is_prepared = True
+        call.handed_over = result
+        return committer, call
+
+    async def _commit_shared(self, fast: FastWrites, region: Any, member: Member) -> Timestamp | None:
+        """Commit in a request with other one-line writes. Return None if this transaction must commit alone."""
+        backend, options = self.writes.backend, self.options
+        partners = fast.write_partners(region, options._write_context)
+        if partners is None:
+            return None
+        commits = backend.shared.get(SharedCommits) or backend.shared.setdefault(SharedCommits, SharedCommits())
+        try:
+            await commits.commit(backend, options, region, partners, member)
+        finally:
+            if (group := member.group) is not None:
+                self.outcome, self.commit_ts = group.outcome, group.commit_ts
+                self.own_id = Timestamp(group.params.start_ts)
+        return self.commit_ts
+
+    async def _end_after(self, error: BaseException, committer: Committer) -> None:
+        """Determine the outcome after `error` has ended the first request. Raises CommitUndetermined."""
+        committer.is_in_doubt = not isinstance(error, TikvError) or error.outcome is not _NOT_APPLIED
+        if not committer.is_in_doubt:
+            self.outcome = _NOT_APPLIED
+        await committer.end_after(error, None)
+
+    async def _first_committer(self, check: ReadCheck | None, call: Call) -> Committer | None:
+        """Return the committer, or None if there is nothing to commit."""
+        writes = self.writes
+        # A causal commit does not ask PD, so its for_update_ts must not be ahead of PD's clock.
+        if writes.locks is not None and self.options.causal:
+            await writes.locks.catch_up(call)
+        if self.appends is not None:
+            self.newest_ts = await writes.backend.low_resolution_timestamp(math.inf, call.backoffer.deadline)
+        if writes.pipeline is not None and writes.pipeline.has_flushed:
+            self._point_to_flushed_entries()
+            return await writes.pipeline.committer(call)
+        return self._committer(check)
 
     async def _begin_again(self, plan: CommitPlan, call: Call) -> Committer:
         """After a commit has withdrawn, wait for its keys, and return a committer with a new id."""
@@ -224,6 +321,28 @@ class CommitCoordinator:
 
     def _committer(self, check: ReadCheck | None) -> Committer | None:
         """Return the committer of the buffer, or None if there is nothing to commit."""
+        planned = self._plan(check)
+        if planned is None:
+            return None
+        params, plan = planned
+        writes, locks = self.writes, self.writes.locks
+        if locks is None or not params.is_pessimistic:
+            return self._optimistic_committer(params, plan, check)
+        broken = _broken_assertion(writes.buffer, self.own_id)
+        if broken is not None:
+            # The error is raised after the prewrite, which therefore must not commit.
+            params.is_async_commit = params.is_one_pc = False
+        return Committer(writes.backend, self.options, params, plan, self.begun_s, check, locks.beat, broken)
+
+    def _optimistic_committer(self, params: CommitParams, plan: CommitPlan, check: ReadCheck | None) -> Committer:
+        writes = self.writes
+        if writes.retry is not None:
+            plan.can_avoid = writes.can_avoid
+        plan.needs_one_request = writes.needs_one_request
+        return Committer(writes.backend, self.options, params, plan, self.begun_s, check)
+
+    def _plan(self, check: ReadCheck | None) -> tuple[CommitParams, CommitPlan] | None:
+        """Return the parameters and the mutations for the buffer, or None if there is nothing to commit."""
         options, writes = self.options, self.writes
         backend, buffer, locks, held = writes.backend, writes.buffer, writes.locks, writes.held
         elapsed_ms = int((backend.rt.now() - self.begun_s) * 1000)
@@ -253,8 +372,12 @@ class CommitCoordinator:
             primary = backend.codec.encode_key(in_log)
         params = CommitParams(primary, self.own_id, lock_ttl_ms(plan.size, elapsed_ms, options.lock_ttl_ms))
         params.assertion_level = ASSERTION_LEVELS[options.assertions]
-        if check is not None:
+        if check is None:
+            params.is_async_commit, params.is_one_pc = choose_protocol(plan, options)
+        else:
             params.makes_readers_wait = True
+        if params.is_async_commit and len(plan.keys) > 1:
+            params.secondaries = [key for key in plan.keys if key != primary]
         if in_log is not None:
             params.has_log_entries = True
         if held is not None:
@@ -262,14 +385,9 @@ class CommitCoordinator:
             # At a lower level, a store skips the assertions of locked keys.
             if params.assertion_level:
                 params.assertion_level = ASSERTION_LEVELS["strict"]
-        if locks is None:
-            if writes.retry is not None:
-                plan.can_avoid = writes.can_avoid
-            plan.needs_one_request = writes.needs_one_request
-            return Committer(backend, options, params, plan, self.begun_s, check)
-        params.for_update_ts = locks.for_update_ts
-        broken = _broken_assertion(buffer, self.own_id)
-        return Committer(backend, options, params, plan, self.begun_s, check, locks.beat, broken)
+        if locks is not None:
+            params.for_update_ts = locks.for_update_ts
+        return params, plan
 
     def _extended_plan(self, mutations: list[Mutation]) -> CommitPlan:
         """Return the plan for the buffer's `mutations`, with those for range lock keys and retry locks added."""

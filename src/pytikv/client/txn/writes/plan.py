@@ -347,6 +347,16 @@ class CommitParams:
         return self.for_update_ts > 0 and not self.takes_over_locks
 
 
+def joined_params(members: Sequence[CommitParams]) -> CommitParams:
+    """Return the parameters for one 1PC request with the mutations of several optimistic commits."""
+    oldest = min(members, key=operator.attrgetter("start_ts"))
+    params = CommitParams(oldest.primary, oldest.start_ts, oldest.lock_ttl_ms, is_one_pc=True)
+    # The commit timestamp must be one that each member would accept.
+    params.min_commit_ts = max([max(member.min_commit_ts, member.start_ts + 1) for member in members])
+    params.max_commit_ts = min([member.max_commit_ts for member in members])
+    return params
+
+
 def needs_quick_beat(params: CommitParams, options: TxnOptions) -> bool:
     """Return True if the commit's locks block readers, and so should expire soon if the client dies."""
     if options.lock_ttl_ms is not None:

@@ -1,0 +1,104 @@
+"""Joins concurrent requests for single keys into a batch request, and splits its response. No I/O.
+
+    RawGet -> RawBatchGet        RawPut -> RawBatchPut        KvGet at one timestamp -> KvBatchGet
+
+`wire.shared_commands` calls these functions with requests whose region, context and options are equal, apart from the
+time limit and the trace. The batch has the context of the first request.
+
+A region error concerns all members alike, so each gets it, and continues by itself. Any other refusal may be due to one
+key. Then the members that it may concern are sent alone, so that no caller gets the error of another.
+"""
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import Any, Final
+
+from google.protobuf.message import DecodeError
+
+from pytikv.client.connections.rpcs import KV_BATCH_GET, RAW_BATCH_GET, RAW_BATCH_PUT, REGION_ERROR, Rpc
+from pytikv.client.regions.store_errors import may_have_applied
+from pytikv.codec.hot_raw import encode_found
+from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from pytikv.wire.shared_commands import Batch
+
+MAX_SHARED_BYTES: Final = 4 << 10
+"""A larger write goes alone. It would save little, and delay the others."""
+
+
+def join_raw_gets(requests: Mapping[bytes, bytes]) -> Batch:
+    """Return the batch for RawGet requests."""
+    gets = list(map(kvrpcpb.RawGetRequest.FromString, requests.values()))
+    keys = [get.key for get in gets]
+    batch = kvrpcpb.RawBatchGetRequest(context=gets[0].context, keys=dict.fromkeys(keys), cf=gets[0].cf)
+    split = partial(_split_reads, RAW_BATCH_GET, keys)
+    return Batch(RAW_BATCH_GET.slot, batch.SerializeToString(), list(requests), split)
+
+
+def join_gets(requests: Mapping[bytes, bytes]) -> Batch:
+    """Return the batch for KvGet requests at one timestamp."""
+    gets = list(map(kvrpcpb.GetRequest.FromString, requests.values()))
+    keys = [get.key for get in gets]
+    batch = kvrpcpb.BatchGetRequest(context=gets[0].context, keys=dict.fromkeys(keys), version=gets[0].version)
+    split = partial(_split_reads, KV_BATCH_GET, keys)
+    return Batch(KV_BATCH_GET.slot, batch.SerializeToString(), list(requests), split)
+
+
+def join_raw_puts(requests: Mapping[bytes, bytes]) -> Batch:
+    """Return the batch for RawPut requests. Further puts of a key stay out of it, so that each makes a version."""
+    puts = list(map(kvrpcpb.RawPutRequest.FromString, requests.values()))
+    first = puts[0]
+    batch = kvrpcpb.RawBatchPutRequest(context=first.context, cf=first.cf, for_cas=first.for_cas)
+    members: dict[bytes, bytes] = {}
+    for ident, put in zip(requests, puts, strict=True):
+        key = put.key
+        if key not in members:
+            members[key] = ident
+            pair = batch.pairs.add()
+            pair.key = key
+            pair.value = put.value
+    if first.ttl:
+        batch.ttls.extend([first.ttl] * len(members))
+    split = partial(_split_puts, len(members))
+    return Batch(RAW_BATCH_PUT.slot, batch.SerializeToString(), list(members.values()), split)
+
+
+def _split_reads(rpc: Rpc, keys: Sequence[bytes], data: bytes) -> Sequence[bytes | None]:
+    alone = [None] * len(keys)
+    try:
+        response: Any = rpc.response.FromString(data)
+    except DecodeError:
+        return alone
+    if response.HasField("region_error"):
+        # The responses to all RPCs have the region error in the same field.
+        return [kvrpcpb.GetResponse(region_error=response.region_error).SerializeToString()] * len(keys)
+    # After an error of the whole request, the pairs are incomplete.
+    if rpc is KV_BATCH_GET and response.HasField("error"):
+        return alone
+
+    found: dict[bytes, bytes | None] = dict.fromkeys(keys, encode_found(None))
+    for pair in response.pairs:
+        if not pair.HasField("error"):
+            found[pair.key] = encode_found(pair.value)
+        elif (failed_key := pair.key or pair.error.locked.key) in found:
+            found[failed_key] = None
+        else:
+            return alone
+    return [found[key] for key in keys]
+
+
+def _split_puts(count: int, data: bytes) -> Sequence[bytes | None]:
+    # A RawPutResponse has the same fields as the response to the batch.
+    if data and _may_be_due_to_one_put(data):
+        return [None] * count
+    return [data] * count
+
+
+def _may_be_due_to_one_put(data: bytes) -> bool:
+    """Return True if the response is a certain refusal, which a member might not have got alone."""
+    try:
+        response = kvrpcpb.RawBatchPutResponse.FromString(data)
+    except DecodeError:
+        return False
+    if data[0] == REGION_ERROR:
+        return response.region_error.HasField("raft_entry_too_large")
+    return bool(response.error) and not may_have_applied(response.error) and not RAW_BATCH_PUT.is_refused(data)
