@@ -58,7 +58,7 @@ def compare(play, monkeypatch, cases):
         for setting, fault in cases:
             found.append(await observe(scene, setting, fault))
 
-    async def send_with_care(view, rpc, key, body, read, *extra, at_leader=True):
+    async def send_with_care(view, rpc, key, body, read, *extra, **_):
         return read(await view._send_with_care(rpc, key, body, view._call(), *extra))
 
     play(lambda scene: script(scene, fast))

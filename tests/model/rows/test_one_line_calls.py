@@ -5,6 +5,7 @@ import itertools
 import pytest
 
 from pytikv.model import Sequence, Table
+from pytikv.proto.kvrpcpb_pb2 import PrewriteRequest, PrewriteResponse
 from pytikv.testing.history import Kind, Status
 from pytikv.testing.linearizability import NotLinearizable
 from tests.support.model_simulation import Work, run
@@ -68,22 +69,22 @@ def test_a_write_commits_after_the_catalog_and_the_ids_that_it_relies_on(has_ids
     """Both are written after its start_ts. Another store would know nothing of that, so the request must say it."""
     users = Table("user", User, key="id", index=["city"], ids=Sequence("user"), prefix=b"relies%d" % has_ids)
 
+    prewrites = []
+
+    async def noting(rpc, proceed):
+        response = await proceed(rpc)
+        if rpc.name == "KvPrewrite":
+            prewrites.append((PrewriteRequest.FromString(rpc.request), PrewriteResponse.FromString(response)))
+        return response
+
     async def work(db, rt):
-        send, prewrites = db._backend.send, []
-
-        async def noting(rpc, region, request, *rest):
-            response = await send(rpc, region, request, *rest)
-            if rpc.name == "KvPrewrite":
-                prewrites.append((request, response))
-            return response
-
         if has_ids:
             await users.put(db, User(0, None, 0))
-        db._backend.send = noting
+        prewrites.clear()
         await users.insert(db, User(None if has_ids else 1, None, 0))
-        return prewrites
 
-    *before, (write, _) = simulate(work)
+    simulate(work, interceptors=noting)
+    *before, (write, _) = prewrites
     assert write.start_version < max(response.one_pc_commit_ts for _, response in before) <= write.min_commit_ts
 
 
@@ -119,16 +120,15 @@ def test_a_commit_that_a_read_misses_sorts_after_the_earlier_timestamps(read):
 
     async def work(db, rt):
         await users.put(db, User(0, None, 0))
-        send, seen = db._backend.send, []
+        prewrite, seen = db._backend.prewrite_once, []
 
-        async def overtaken(rpc, *rest):
-            if rpc.name == "KvPrewrite":
-                seen.append(await db.current_timestamp())
-                with as_rival():
-                    seen.append(await getattr(users, read)(db, [1] if read == "get_many" else 1))
-            return await send(rpc, *rest)
+        async def overtaken(*arguments):
+            seen.append(await db.current_timestamp())
+            with as_rival():
+                seen.append(await getattr(users, read)(db, [1] if read == "get_many" else 1))
+            return await prewrite(*arguments)
 
-        db._backend.send = overtaken
+        db._backend.prewrite_once = overtaken
         await users.put(db, User(1, None, 0))
         earlier_ts, found = seen
         assert found in (None, False, [None])

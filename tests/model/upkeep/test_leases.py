@@ -75,19 +75,22 @@ def test_a_commit_after_the_lease_checks_again(options):
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize("protocol", ["1PC", "async commit", "2PC"])
 def test_a_prewrite_that_arrives_after_the_lease_does_not_commit(protocol, monkeypatch):
+    from pytikv.client.txn.remote.backend import RemoteTxn
     from pytikv.client.txn.writes.prewrite import Prewrite
+
+    owner, name = (RemoteTxn, "prewrite_once") if protocol == "1PC" else (Prewrite, "run")
 
     async def test(rt, old, new):
         await old.run(PLAIN.put, User(1, "Oslo"))
         txn = await old.begin(async_commit_window_ms=60_000, **PROTOCOLS[protocol])
         await PLAIN.put(txn, User(2, "Oslo"))
 
-        async def late(self, call):
+        async def late(self, *arguments):
             monkeypatch.undo()
             await BY_CITY.build_index(new, "city")
-            await self.run(call)
+            return await getattr(self, name)(*arguments)
 
-        monkeypatch.setattr(Prewrite, "run", late)
+        monkeypatch.setattr(owner, name, late)
         with pytest.raises(TransactionAborted, match="changed while the transaction ran"):
             await txn.commit()
         assert await ids(PLAIN, new) == [1]

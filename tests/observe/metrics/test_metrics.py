@@ -175,7 +175,7 @@ def test_a_read_that_meets_a_lock(registry: CollectorRegistry) -> None:
 
 def test_running_asynchronous_calls(registry: CollectorRegistry, server: Serving) -> None:
     async def use() -> None:
-        async with await pytikv.AsyncRawClient.connect(server.url) as client:
+        async with await pytikv.AsyncRawClient.connect(server.url, share_requests=False) as client:
             await client.get(b"k")
             tasks = [asyncio.ensure_future(client.get(b"k")) for _ in range(5)]
             await asyncio.sleep(0)

@@ -84,22 +84,25 @@ import pytikv
 from pytikv.client.txn.remote.backend import RemoteTxn
 
 def work(url, at, served, options, value, keys):
-    send = RemoteTxn.send
     left = at
 
-    async def dying(self, *args):
-        nonlocal left
-        left -= 1
-        if left == -1 and not served:
-            os.kill(os.getpid(), signal.SIGKILL)
-        answer = await send(self, *args)
-        if left < 0 and served:
-            os.kill(os.getpid(), signal.SIGKILL)
-        return answer
+    def dying(send):
+        async def send_and_die(self, *args):
+            nonlocal left
+            left -= 1
+            if left == -1 and not served:
+                os.kill(os.getpid(), signal.SIGKILL)
+            answer = await send(self, *args)
+            if left < 0 and served:
+                os.kill(os.getpid(), signal.SIGKILL)
+            return answer
+
+        return send_and_die
 
     with pytikv.TransactionClient.connect(url) as db:
         txn = db.begin(**options)
-        RemoteTxn.send = dying
+        RemoteTxn.send = dying(RemoteTxn.send)
+        RemoteTxn.prewrite_once = dying(RemoteTxn.prewrite_once)
         for key in keys:
             txn.put(key.encode(), value.encode())
         txn.commit()
