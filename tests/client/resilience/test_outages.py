@@ -142,7 +142,7 @@ def test_many_calls_at_half_open_breakers() -> None:
             await within(run, "client-0", crowd(run))
 
     breaker = {"min_calls": 20, "open_s": 1.0, "open_cap_s": 1.0}
-    options = {"timeout": 0.5, "rpc_timeout": 0.5, "breaker": breaker}
+    options = {"timeout": 0.5, "rpc_timeout": 0.5, "breaker": breaker, "share_requests": False}
     LoadRun(1, clients=1, per_second=0.001, seconds=0.001, options=options).play(script)
     first, *probing, closing, closed = arrived
     assert first >= 200
