@@ -77,7 +77,7 @@ with pytikv.connect(sys.argv[1]) as db, ProcessPoolExecutor(1, spawn, site.addsi
     try:
         app.counts.select().backfill(db, app.convert, executor=pool)
     except pytikv.InvalidArgument as error:
-        print(str(error).partition(",")[0])
+        print(str(error).partition(":")[0])
     print(app.counts.get(db, 1).n)
 """
 

@@ -1,51 +1,18 @@
-"""Where a source is unknown, only other code or constants refuse a worker. Doubts are logged before it writes."""
+"""A worker is refused if it or the caller does not know which source of the job's modules it runs."""
 
 import importlib
+import subprocess
 import sys
-from concurrent.futures import Executor, Future
+import types
 
 import pytest
 
-import pytikv
 from pytikv.errors import InvalidArgument
 from pytikv.introspection.import_log import IMPORT_LOG
 from pytikv.jobs.releases import CallerRelease
-from tests.jobs.orders import Order, orders
+from tests.support.windows import posix_only
 
-CALLS_X = "\ndef change(row): return X()"
-STATE = {
-    "dict": "C = {}\ndef X(): C[1] = 'secret'",
-    "list in a tuple": "C = (1, [])\ndef X(): C[1].append('secret')",
-    "object": "class Box: pass\nC = Box()\ndef X(): C.held = 'secret'",
-    "lazy value": "C = None\ndef X():\n  global C\n  C = C or 'secret'",
-    "counter": "C = 0\ndef X():\n  global C\n  C += 1",
-    "default": "def X(cache={}): cache[1] = 'secret'",
-    "closure": "X = (lambda cache: lambda: cache.append('secret'))([])",
-    "class attribute": "class X:\n  made = []\n  def __init__(self): X.made.append('secret')",
-    "singleton": "class X:\n  last = None\n  def __init__(self): X.last = self",
-    "cached function": "C = []\ndef X(): C.append(lambda: 'secret')",
-    "hidden state": "import struct\nC = struct.Struct('i')\ndef X(): return C",
-}
-CONSTANTS = {
-    "function": "def X(): return $",
-    "number": "X = $",
-    "none": "X = {1: None}.get($, 5)",
-    "decimal": "import decimal\nX = decimal.Decimal($)",
-    "date": "import datetime\nX = datetime.date(2026, 1, $)",
-    "beside a list": "X = ($, [])",
-    "default": "def X(cache={}, *, by=$): pass",
-    "closure": "X = (lambda by: lambda: by)($)",
-    "partial": "import functools\nX = functools.partial(dict, by=$)",
-    "enum": "import enum\nclass X(enum.Enum): A = $",
-    "frozen object": "import dataclasses as d\n@d.dataclass(frozen=True)\nclass Rule: by: int\nX = Rule($)",
-    "frozen slots": "import dataclasses as d\n@d.dataclass(frozen=True, slots=True)\nclass Rule: by: int\nX = Rule($)",
-    "model": "import pydantic\nclass X(pydantic.BaseModel): by: int = $",
-    "annotation": "class X: by: list[{1: int}.get($, float)]",
-    "class of an object": "class Rule: BY = $\nX = Rule()",
-    "method in a list": "class Rule:\n  def of(self): return $\nX = [Rule()]",
-    "function in a dict": "X = {'a': lambda: 0, 'b': lambda: $}",
-}
-each_side = pytest.mark.parametrize("unknown", ["caller", "worker", "caller and worker"])
+SOURCE = "X = 1\ndef change(row): return X"
 
 
 @pytest.fixture
@@ -73,66 +40,78 @@ def imported(tmp_path, monkeypatch):
     forget()
 
 
-@each_side
-@pytest.mark.parametrize("used", ["caller", "worker"])
-@pytest.mark.parametrize("case", STATE)
-def test_state_gives_a_warning_without_its_value(imported, case, used, unknown):
-    def start(side):
-        function = imported(STATE[case] + CALLS_X, side in unknown)
-        if side == used:
-            function(None)
-        return function
-
-    of_caller = CallerRelease([start("caller")])
-    start("worker")
-    text = str(of_caller.warnings())
-    assert text.count("its own value of job_cell.") == 1
-    assert "secret" not in text
-
-
-@each_side
-@pytest.mark.parametrize("case", CONSTANTS)
-def test_other_code_or_another_constant_is_refused(imported, case, unknown):
-    source = CONSTANTS[case] + CALLS_X
-    of_caller = CallerRelease([imported(source.replace("$", "1"), "caller" in unknown)])
-    imported(source.replace("$", "1"), "worker" in unknown)
-    assert of_caller.require_same() == []
-    imported(source.replace("$", "22"), "worker" in unknown)
-    with pytest.raises(InvalidArgument, match=r"job_cell\.X differs"):
+@pytest.mark.parametrize(
+    ("unknown", "restarted"), [("caller", "caller"), ("worker", "worker"), ("caller and worker", "caller")]
+)
+def test_the_error_says_which_process_to_restart(imported, unknown, restarted):
+    of_caller = CallerRelease([imported(SOURCE, "caller" in unknown)])
+    imported(SOURCE, "worker" in unknown)
+    with pytest.raises(InvalidArgument, match=f"another version of module job_cell.*restart the {restarted}"):
         of_caller.require_same()
 
 
-def test_a_module_that_only_the_worker_has_imported_gives_a_warning(imported):
+def test_a_module_that_only_the_worker_has_imported_needs_a_known_source_too(imported):
     def change(row):
         return importlib.import_module("job_cell")
 
-    imported(CALLS_X, False)
+    imported(SOURCE, False)
     del sys.modules["job_cell"]
     of_caller = CallerRelease([change])
-    imported(CALLS_X, True)
-    assert "another version of module job_cell" in of_caller.warnings()[0]
+    imported(SOURCE, True)
+    with pytest.raises(InvalidArgument, match="another version of module job_cell"):
+        of_caller.require_same()
 
 
-class AtOnce(Executor):
-    def submit(self, function, /, *args):
-        future = Future()
-        future.set_result(function(*args))
-        return future
+def test_a_module_that_the_job_does_not_import_may_be_unknown_to_both(imported):
+    imported(SOURCE, True)
+    of_caller = CallerRelease([])
+    assert of_caller.warnings() == []
+    imported(SOURCE, False)
+    with pytest.raises(InvalidArgument, match="another version of module job_cell"):
+        of_caller.require_same()
 
 
-@pytest.mark.parametrize("is_unknown", [False, True])
-def test_a_value_that_is_too_large_is_logged_once_before_the_first_step(
-    imported, new_place, monkeypatch, caplog, is_unknown
+def test_a_function_of_a_session_must_be_sent_by_value(monkeypatch):
+    session = types.ModuleType("job_session")
+    monkeypatch.setitem(sys.modules, "job_session", session)
+    exec(SOURCE, vars(session))
+    assert CallerRelease([session.change], by_value=["job_session"]).warnings() == []
+    with pytest.raises(InvalidArgument, match="move the job's functions and classes into a module"):
+        CallerRelease([session.change]).require_same()
+
+
+SCRIPT = """
+import pathlib, sys, jobs_of_shop
+from pytikv.errors import InvalidArgument
+from pytikv.jobs.releases import CallerRelease
+def change(row): return 1
+if sys.argv[1] != "nothing":
+    path = pathlib.Path(sys.argv[1])
+    path.write_text(path.read_text().replace("return 1", "return 2"))
+try:
+    CallerRelease([change]).require_same()
+    print("accepted")
+except InvalidArgument as error:
+    print(error)
+"""
+DEPLOY = """
+import os, pathlib, sys
+pathlib.Path("main.py").write_text(sys.argv[1])
+pathlib.Path("jobs_of_shop.py").write_text("import pytikv.jobs.releases\\ndef helper(): return 1")
+os.execv(sys.executable, [sys.executable, "main.py", sys.argv[2]])
+"""
+
+
+@pytest.mark.long
+@pytest.mark.process
+@posix_only("exec starts another process on Windows")
+@pytest.mark.parametrize(
+    ("edited", "printed"),
+    [("nothing", "accepted"), ("main.py", "module __main__"), ("jobs_of_shop.py", "jobs_of_shop")],
+)
+def test_the_modules_that_import_pytikv_are_known_although_their_files_are_newer_than_the_process(
+    tmp_path, edited, printed
 ):
-    monkeypatch.setattr("pytikv.introspection.used_globals.MAX_OBJECTS", 500)
-    source = (
-        "import logging\nRATES = list(range(999))\ndef change(row):\n"
-        "  logging.getLogger('job').warning('changes a row')\n  return {'raised': row.raised + RATES[1]}"
-    )
-    place = new_place("served v2")
-    with pytikv.connect(place.url, **place.options) as db:
-        orders().put_many(db, [Order(id, 0, []) for id in range(6)])
-        orders().select().backfill(db, imported(source, is_unknown), executor=AtOnce(), batch=2)
-        assert orders().select().allow_scan().values("raised").all(db) == [1] * 6
-    assert caplog.text.count("its own value of job_cell.RATES") == 1
-    assert caplog.text.index("job_cell.RATES") < caplog.text.index("changes a row")
+    # So it is after `git pull && exec python main.py`.
+    command = [sys.executable, "-c", DEPLOY, SCRIPT, edited]
+    assert printed in subprocess.check_output(command, cwd=tmp_path, text=True, timeout=100)

@@ -1,4 +1,4 @@
-"""A worker runs a job only with the caller's code and constants, and is not refused for anything else."""
+"""A worker runs a job only with the caller's source code."""
 
 import importlib
 import math
@@ -7,13 +7,14 @@ import os
 import re
 import sys
 import types
+import zipfile
 from concurrent.futures import ProcessPoolExecutor
 from unittest import mock
 
 import pytest
 
 from pytikv.errors import InvalidArgument
-from pytikv.introspection.import_log import IMPORT_LOG, ImportLog
+from pytikv.introspection.import_log import IMPORT_LOG, Imported, ImportLog
 from pytikv.jobs.releases import CallerRelease
 from pytikv.jobs.source_modules import ModuleSource
 from tests.jobs.order_jobs import backfill, filled, place, raise_by_files, served
@@ -59,11 +60,11 @@ CHANGES = {
     "keyword": "def change(row): return dict(by@=1)",
     "attribute by text": "import job_rates\ndef change(row): return getattr(job_rates, row)",
     "module by text": "import importlib, job_rates\ndef change(row): return importlib.import_module('job_rates').BY",
-}
-COMPARED_BY_SOURCE = {
     "hidden state": "import struct\nX = struct.Struct('@i')" + USES_X,
     "deep value": "X = @\nfor _ in range(99): X = [X]" + USES_X,
     "unimported": "def change(row):\n  import job_rates",
+    "unimported by text": "import importlib\ndef change(row): return importlib.import_module('job_rates').BY",
+    "unimported in a list": "def change(row):\n  import os as system, \\\n    job_rates",
     "name by text": "BY = @\ndef change(row): return globals()[row]",
 }
 STATE = "# @\nimport uuid\nRUN = [uuid.uuid4()]\ndef change(row): return RUN and {'raised': 1}"
@@ -77,6 +78,7 @@ def release(tmp_path, monkeypatch):
         for name in ("job_code", "job_rates"):
             sys.modules.pop(name, None)
             IMPORT_LOG._imported.pop(name, None)
+            IMPORT_LOG._replaced_at.pop(name, None)
 
     def load_release(source, number, folder=tmp_path):
         forget()
@@ -96,24 +98,109 @@ def refused(module="job_"):
 
 
 @pytest.mark.long(after=3)
-@pytest.mark.parametrize("case", CHANGES | COMPARED_BY_SOURCE)
+@pytest.mark.parametrize("case", CHANGES)
 def test_a_change_of_what_a_job_uses_refuses_the_worker(release, case):
-    source = (CHANGES | COMPARED_BY_SOURCE)[case]
+    source = CHANGES[case]
     of_caller = CallerRelease([release(source, "1")])
     release(source, "1")
-    assert of_caller.require_same() == []
+    assert of_caller.warnings() == []
     release(source, "22")
     with refused():
         of_caller.require_same()
 
 
-@pytest.mark.long(after=3)
-@pytest.mark.parametrize("case", CHANGES)
-def test_a_change_of_anything_else_does_not(release, case):
-    of_caller = CallerRelease([release("OTHER = 1\ndef unused(): return 1\n" + CHANGES[case], "1")])
-    release("OTHER = 2\n\n\ndef unused(): return 2\n" + CHANGES[case], "1")
-    assert of_caller.require_same() == []
-    assert of_caller.edited_modules() == ["job_code"]
+def test_comments_layout_and_line_endings_do_not_count(release):
+    of_caller = CallerRelease([release("X = [@, 'a']" + USES_X, "1")])
+    release('# A comment.\r\nX = [\r\n  @,\r\n  "a",\r\n]' + USES_X, "1")
+    assert of_caller.warnings() == []
+
+
+def test_a_change_of_an_unused_function_in_the_module_refuses_the_worker(release):
+    source = "def unused(): return @\ndef change(row): pass"
+    of_caller = CallerRelease([release(source, "1")])
+    release(source, "22")
+    with refused("job_code"):
+        of_caller.require_same()
+
+
+def test_a_module_that_the_job_does_not_import_counts_once_the_worker_has_imported_it(release):
+    source = "HOOKS = []\ndef change(row): return [hook() for hook in HOOKS]"
+
+    def register_hook():
+        sys.modules["job_code"].HOOKS.append(importlib.import_module("job_rates").by)
+
+    function = release(source, "1")
+    register_hook()
+    of_caller = CallerRelease([function])
+    release(source, "22")
+    assert of_caller.warnings() == []
+    register_hook()
+    with refused("job_rates"):
+        of_caller.require_same()
+
+
+@pytest.mark.parametrize(
+    ("statement", "module"),
+    [
+        ("from job_shop import rates", "job_shop.rates"),
+        ("from . import (  # (both)\n  code,\n  rates as own)", "job_shop.rates"),
+        ("from .rates import BY; BY", "job_shop.rates"),
+        ("import job_shop.rates", "job_shop.rates"),
+    ],
+)
+@pytest.mark.parametrize("folder", ["checkout", "site-packages"])
+def test_an_import_within_a_function_of_a_package_is_followed(tmp_path, monkeypatch, folder, statement, module):
+    package = tmp_path / folder / "job_shop"
+    package.mkdir(parents=True)
+    (package / "__init__.py").write_text("")
+    (package / "code.py").write_text(f"def change(row):\n  {statement}")
+    (package / "rates.py").write_text("BY = 1")
+    monkeypatch.syspath_prepend(package.parent)
+    # The files are older than their import.
+    monkeypatch.setitem(IMPORT_LOG._package_imported_at, "job_shop", math.inf)
+    with (
+        mock.patch.dict(sys.modules),
+        mock.patch.dict(IMPORT_LOG._imported),
+        mock.patch.dict(IMPORT_LOG._package_files),
+    ):
+        of_caller = CallerRelease([importlib.import_module("job_shop.code").change])
+        assert of_caller.warnings() == []
+        (package / "rates.py").write_text("BY = 22")
+        with refused(module):
+            of_caller.require_same()
+
+
+def test_a_program_in_a_zip_archive_is_compared_too(tmp_path, monkeypatch):
+    def start(name, number):
+        with zipfile.ZipFile(tmp_path / name, "w") as archive:
+            archive.writestr("job_zipped.py", f"X = {number}" + USES_X)
+        sys.modules.pop("job_zipped", None)
+        monkeypatch.syspath_prepend(tmp_path / name)
+        IMPORT_LOG._package_files.pop("job_zipped", None)
+        return importlib.import_module("job_zipped").change
+
+    monkeypatch.setitem(IMPORT_LOG._package_imported_at, "job_zipped", math.inf)
+    with mock.patch.dict(sys.modules):
+        of_caller = CallerRelease([start("caller.zip", 1)])
+        start("same.zip", 1)
+        assert of_caller.warnings() == []
+        start("other.zip", 22)
+        with refused("job_zipped than the caller: "):
+            of_caller.require_same()
+
+
+def test_the_script_of_a_worker_may_be_another_program(release, tmp_path, monkeypatch):
+    def start(script):
+        function = release("import sys\nX = sys.modules, __name__ == '__main__'" + USES_X, "1")
+        main = types.ModuleType("__main__")
+        main.__file__ = str(tmp_path / script)
+        monkeypatch.setitem(sys.modules, "__main__", main)
+        monkeypatch.setitem(IMPORT_LOG._imported, "__main__", Imported(main.__file__, script.encode()))
+        return function
+
+    of_caller = CallerRelease([start("application")])
+    start("dask")
+    assert of_caller.warnings() == []
 
 
 @pytest.mark.parametrize("is_logged", [False, True])
@@ -128,18 +215,8 @@ def test_equal_files_do_not_hide_a_constant_that_was_imported_earlier(release, t
 
     of_caller = CallerRelease([start("caller")])
     start("worker")
-    with pytest.raises(InvalidArgument, match=r"job_code\.X differs"):
+    with refused("job_code"):
         of_caller.require_same()
-
-
-def test_a_caller_that_does_not_know_its_source_only_warns_of_a_value_without_a_digest(release):
-    source = COMPARED_BY_SOURCE["hidden state"]
-    function = release(source, "1")
-    # So it is after an entrypoint has changed the owner of the files, and in a zip archive.
-    del IMPORT_LOG._imported["job_code"]
-    of_caller = CallerRelease([function])
-    release(source, "1")
-    assert "may have another version of module job_code" in of_caller.warnings()[-1]
 
 
 def test_a_reload_does_not_hide_the_constant_that_another_module_has_copied(release, tmp_path):
@@ -150,41 +227,53 @@ def test_a_reload_does_not_hide_the_constant_that_another_module_has_copied(rele
     with refused():
         of_caller.require_same()
     importlib.reload(sys.modules["job_code"])
-    assert of_caller.require_same() == []
+    assert of_caller.warnings() == []
 
 
 def test_a_function_that_is_sent_by_value_needs_only_the_modules_that_it_imports(release):
     of_caller = CallerRelease([release(CHANGES["function"], "1")], by_value=["job_code"])
     importing = CallerRelease([release(CHANGES["inner import"], "1")], by_value=["job_code"])
     release(CHANGES["function"], "22")
-    assert of_caller.require_same() == []
+    assert of_caller.warnings() == []
     with refused("job_rates"):
         importing.require_same()
 
 
-def test_a_job_that_reaches_too_much_is_compared_by_source(release, monkeypatch):
-    monkeypatch.setattr("pytikv.introspection.used_globals.MAX_OBJECTS", 1)
-    of_caller = CallerRelease([release(CHANGES["other module"], "1")])
-    assert of_caller.require_same() == []
-    release(CHANGES["other module"], "22")
-    with pytest.raises(InvalidArgument, match="cannot be compared"):
+def test_a_function_that_is_sent_by_value_needs_the_files_that_it_may_import(release):
+    of_caller = CallerRelease([release(CHANGES["unimported"], "1")], by_value=["job_code"])
+    assert of_caller.warnings() == []
+    release(CHANGES["function"], "22")
+    with refused("job_rates"):
         of_caller.require_same()
 
 
-def test_an_edit_of_a_module_that_no_digest_shows_gives_a_warning(release):
+def test_a_function_without_a_source_needs_all_modules_of_its_caller(release):
+    session = {"__name__": "__main__"}
+    exec("def change(row):\n  import job_rates", session)
+    release(CHANGES["other module"], "1")
+    of_caller = CallerRelease([session["change"]], by_value=["__main__"])
+    assert of_caller.warnings() == []
+    release(CHANGES["other module"], "22")
+    del sys.modules["job_rates"], sys.modules["job_code"]
+    with refused("job_rates"):
+        of_caller.require_same()
+
+
+def test_a_module_that_only_an_annotation_names_is_compared(release):
     source = "import job_rates\nclass X: by: 'job_rates.Rate'" + USES_X
     of_caller = CallerRelease([release(source, "1")])
     assert of_caller.warnings() == []
     release(source, "22")
-    assert "another version of module job_rates" in of_caller.warnings()[0]
+    with refused("job_rates"):
+        of_caller.require_same()
 
 
 def test_modules_beyond_the_limit_are_compared_without_parsing(release, monkeypatch):
     monkeypatch.setattr("pytikv.introspection.module_versions.MAX_PARSED_BYTES", 0)
-    monkeypatch.delattr("pytikv.introspection.module_versions._parse")
-    of_caller = CallerRelease([release(COMPARED_BY_SOURCE["hidden state"], "1")])
-    assert of_caller.require_same() == []
-    release(COMPARED_BY_SOURCE["hidden state"], "22")
+    monkeypatch.delattr("pytikv.introspection.module_versions._syntax_digest")
+    of_caller = CallerRelease([release(CHANGES["hidden state"], "1")])
+    assert of_caller.warnings() == []
+    release(CHANGES["hidden state"], "22")
     with refused():
         of_caller.require_same()
 
@@ -193,7 +282,7 @@ def test_the_comparison_does_not_evaluate_a_lazy_object(release):
     source = "class Lazy:\n  def __getstate__(self): self.rows = @\nX = Lazy()" + USES_X
     function = release(source, "1")
     of_caller = CallerRelease([function])
-    assert of_caller.require_same() == []
+    assert of_caller.warnings() == []
     assert vars(function(None)) == {}
     release(source, "22")
     with refused():
@@ -262,7 +351,6 @@ def test_a_link_to_other_files_counts_as_a_new_installation(tmp_path, monkeypatc
     log._package_imported_at["job_code"] = math.inf
     link.unlink()
     link.symlink_to(target)
-    assert log.is_reinstalled("job_code", path) == is_other
     assert (log.get("job_code", path) is None) == is_other
 
 
@@ -272,8 +360,10 @@ def test_an_installed_program_is_compared_too(release, tmp_path, monkeypatch, ca
     folder = tmp_path / "site-packages"
     folder.mkdir()
     monkeypatch.syspath_prepend(folder)
+    # The files are older than their import.
+    monkeypatch.setitem(IMPORT_LOG._package_imported_at, "job_code", math.inf)
     of_caller = CallerRelease([release(CHANGES[case], "1", folder)])
-    assert of_caller.require_same() == []
+    assert of_caller.warnings() == []
     release(CHANGES[case], "22", folder)
     if is_preloaded:
         monkeypatch.delitem(IMPORT_LOG._package_imported_at, "job_code")
@@ -281,50 +371,32 @@ def test_an_installed_program_is_compared_too(release, tmp_path, monkeypatch, ca
         of_caller.require_same()
 
 
-def test_a_new_installation_is_noticed_after_the_source_was_read(tmp_path):
+def test_an_installed_module_keeps_the_source_that_was_read_before_a_new_installation(tmp_path):
     path = tmp_path / "site-packages" / "shop.py"
     path.parent.mkdir()
-    path.write_text("")
+    path.write_text("X = 1")
     log = ImportLog()
-    log._package_imported_at["shop"] = path.stat().st_ctime + 1
-    assert log.get("shop", str(path))
-    assert not log.is_reinstalled("shop", str(path))
-    log._package_imported_at["shop"] = path.stat().st_ctime - 1
-    assert log.is_reinstalled("shop", str(path))
+    log._package_imported_at["shop"] = math.inf
+    assert log.get("shop", str(path)).source == b"X = 1"
+    path.write_text("X = 22")
+    assert log.get("shop", str(path)).source == b"X = 1"
 
 
-def test_a_value_of_a_migration_file_gets_advice_that_a_backfill_can_follow(tmp_path, monkeypatch):
-    source = ModuleSource(str(tmp_path / "0002.py"), b"import os\nX = os.environ['TENANT']" + USES_X.encode())
-    monkeypatch.setitem(sys.modules, source.name, None)
-    monkeypatch.setenv("TENANT", "first")
-    of_caller = CallerRelease([source.load(again=True).change])
-    monkeypatch.setenv("TENANT", "second")
-    source.load(again=True)
-    [text] = of_caller.warnings()
-    assert "restart the workers" in text
-
-
-def test_a_session_without_a_file_may_have_a_cache_but_no_other_constant(monkeypatch):
-    session = types.ModuleType("job_session")
-    monkeypatch.setitem(sys.modules, "job_session", session)
-    exec("BY, CACHE = 1, {}\ndef change(row): return BY, CACHE", vars(session))
-    of_caller = CallerRelease([session.change])
-    session.CACHE[1] = 1
-    assert of_caller.require_same() == ["job_session.CACHE"]
-    session.BY = 2
-    with refused():
-        of_caller.require_same()
+def test_a_job_takes_along_only_the_files_that_it_uses(tmp_path):
+    used, unused = (ModuleSource(str(tmp_path / name), b"X = 1" + USES_X.encode()) for name in ("1.py", "2.py"))
+    with mock.patch.dict(sys.modules):
+        unused.load()
+        assert CallerRelease([used.load().change]).sources == [used]
 
 
 @pytest.mark.long
-def test_a_variable_of_equal_sources_gives_one_warning(served, release, caplog):
+def test_a_variable_of_equal_sources_may_differ(served, release):
     class WithOwnImport(Elsewhere):
         def submit(self, function, /, *args):
             release(STATE, "22")
             return super().submit(function, *args)
 
     assert backfill(served, release(STATE, "1"), executor=WithOwnImport()).changed == ROWS
-    assert caplog.text.count("its own value of job_code.RUN") == 1
 
 
 @pytest.mark.long

@@ -2,7 +2,6 @@
 
 import sys
 import types
-from collections.abc import Iterator
 from typing import Any, Final
 
 _LIBRARIES: Final = frozenset(
@@ -10,14 +9,6 @@ _LIBRARIES: Final = frozenset(
 )
 _MADE_IN_PYTHON: Final = 1 << 9
 """`Py_TPFLAGS_HEAPTYPE` in the flags of a class."""
-
-
-def codes_of(code: types.CodeType) -> Iterator[types.CodeType]:
-    """Yield the code of a function, and that of the functions and comprehensions within it."""
-    yield code
-    for constant in code.co_consts:
-        if isinstance(constant, types.CodeType):
-            yield from codes_of(constant)
 
 
 def is_library(value: Any) -> bool:

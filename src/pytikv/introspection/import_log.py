@@ -2,6 +2,9 @@
 
 A deployment may replace the files of a running process. The log is an entry of `sys.meta_path` that finds no module, so
 it changes no import. It leaves out Python's own modules, and reads no file of an installed package.
+
+A module that was imported before the log began, or is installed, is read on demand. Its source is known only if the
+file provably has not changed since the import.
 """
 
 import contextlib
@@ -10,6 +13,8 @@ import itertools
 import os
 import sys
 import time
+import types
+import zipimport
 from collections.abc import Sequence
 from io import FileIO
 from typing import Final, NamedTuple
@@ -22,17 +27,38 @@ _FILE_CLOCK_LAG_S: Final = 0.02
 
 
 class Imported(NamedTuple):
-    """The file of a module at its import. `replaces`: the process had imported another version before."""
+    """The file of a module at its import."""
 
     path: str
     source: bytes
     serial: int = 0
-    replaces: bool = False
 
 
 def is_installed(path: object) -> bool:
     """Tell whether a file or folder belongs to an installed package."""
     return "site-packages" in str(path) or "dist-packages" in str(path)
+
+
+def read_file(path: str) -> tuple[bytes, os.stat_result] | None:
+    """Return the contents and status of a module's file, which may be in a zip archive, or None if it is unreadable."""
+    with contextlib.suppress(OSError), open(path, "rb") as file:
+        return file.read(), os.fstat(file.fileno())
+    # An archive that was replaced may raise any error.
+    with contextlib.suppress(Exception):
+        importer = zipimport.zipimporter(os.path.dirname(path))
+        return importer.get_data(path), os.stat(importer.archive)
+    return None
+
+
+def _running_modules() -> dict[str, types.CodeType]:
+    """Return the code of the script and of the modules that this thread is importing, by their paths."""
+    found: dict[str, types.CodeType] = {}
+    frame: types.FrameType | None = sys._getframe()
+    while frame is not None:
+        if frame.f_code.co_name == "<module>":
+            found[frame.f_code.co_filename] = frame.f_code
+        frame = frame.f_back
+    return found
 
 
 def _age_of_process_s() -> float | None:
@@ -54,6 +80,10 @@ class ImportLog:
         self._package_imported_at: dict[str, float] = {}
         self._package_files: dict[str, tuple[str, os.stat_result]] = {}
         """The path of each package's first file, and that file's status at the time of the import."""
+        self._code_at_start: dict[str, types.CodeType] = {}
+        """The code of the modules whose import has started the log, by their paths."""
+        self._replaced_at: dict[str, int] = {}
+        """The serial number of the last import that replaced each module by another version."""
         self._serials = itertools.count(1)
         self._began_at = time.time()
         self._process_began_at = self._began_at - (_age_of_process_s() or 0)
@@ -63,6 +93,7 @@ class ImportLog:
         if self in sys.meta_path:
             return
         sys.meta_path.insert(0, self)
+        self._code_at_start = _running_modules()
         for name, module in list(sys.modules.items()):
             if "." not in name and name not in sys.stdlib_module_names:
                 # An ordinary access would load a lazy module.
@@ -91,26 +122,40 @@ class ImportLog:
     def add(self, name: str, path: str, source: bytes) -> None:
         """Note that a module is about to run."""
         earlier = self._imported.get(name)
-        replaces = name in sys.modules if earlier is None else (earlier.replaces or earlier.source != source)
-        self._imported[name] = Imported(path, source, next(self._serials), replaces)
+        is_other = name in sys.modules if earlier is None else earlier.source != source
+        serial = next(self._serials)
+        self._imported[name] = Imported(path, source, serial)
+        if is_other:
+            self._replaced_at[name] = serial
 
     def get(self, name: str, path: str) -> Imported | None:
         """Return what a module was imported from, or None if that is unknown."""
         known = self._imported.get(name)
         if known is not None and known.path == path:
             return known
-        with contextlib.suppress(OSError), open(path, "rb") as file:
-            source, status = file.read(), os.fstat(file.fileno())
-            if self._is_older_than_import(name, status):
-                known = self._imported[name] = Imported(path, source)
-                return known
-        return None
+        file = read_file(path)
+        if file is None:
+            return None
+        source, status = file
+        if not self._is_older_than_import(name, status) and not self._was_running(path, source):
+            return None
+        known = self._imported[name] = Imported(path, source)
+        return known
 
-    def is_reinstalled(self, name: str, path: str) -> bool:
-        """Tell whether a module is installed, and its file may have changed since its import."""
-        with contextlib.suppress(OSError):
-            return is_installed(path) and not self._is_older_than_import(name, os.stat(path))
-        return True
+    def replaced_after(self, serial: int) -> set[str]:
+        """Return the modules of which another version was imported after the import with this serial number."""
+        return {name for name, replaced_at in list(self._replaced_at.items()) if replaced_at > serial}
+
+    def _was_running(self, path: str, source: bytes) -> bool:
+        """Return True if `source` compiles to the code that was running from `path` when the log began.
+
+        A file may be newer than its process without having been replaced, as after `git pull && exec python app.py`.
+        """
+        if path not in self._code_at_start:
+            return False
+        with contextlib.suppress(SyntaxError, ValueError):
+            return compile(source, path, "exec", dont_inherit=True) == self._code_at_start[path]
+        return False
 
     def _is_older_than_import(self, name: str, status: os.stat_result) -> bool:
         """Tell whether a file has not changed since the earliest moment at which its module can have been imported."""

@@ -6,28 +6,29 @@ import functools
 import hashlib
 import importlib.machinery
 import importlib.util
+import linecache
+import re
 import sys
 import types
 from collections.abc import Collection, Iterable, Iterator
-from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
-from pytikv.introspection.import_log import IMPORT_LOG, Imported, is_installed
+from pytikv.introspection.import_log import IMPORT_LOG, Imported, is_installed, read_file
 
 UNKNOWN: Final = "unknown"
 """The version of a module whose source is lost. It proves nothing if two processes both have it."""
 MAX_PARSED_BYTES: Final = 300_000
 """Parsing a megabyte takes about a second. Further modules, and installed ones, are compared byte for byte."""
-_UNPARSED: Final = "bytes "
+_PARSED: Final = "syntax "
+
+_IMPORT: Final = re.compile(r"\b(?:from[ \t]+([\w.]+)[ \t]+)?import\b[ \t]*(\((?:#.*|[^)#])*|[^\n;#]*)")
+_COMMENT: Final = re.compile(r"#.*")
+_NAME: Final = re.compile(r"[\w.]+")
+_IMPORT_BY_NAME: Final = re.compile(r"\b(?:import_module|__import__|sys\.modules)\b")
+_QUOTED_NAME: Final = re.compile(r"""["']([\w.]+)(?=["'])""")
 
 
-class _Outline(NamedTuple):
-    digest: str
-    imports: Collection[str] = ()
-    parsed_bytes: int = 0
-
-
-def namespace_of(name: str) -> dict[str, Any]:
+def _namespace_of(name: str) -> dict[str, Any]:
     """Return the global names of a module, or nothing if it is not imported. A lazy module is not loaded."""
     module = sys.modules.get(name)
     return object.__getattribute__(module, "__dict__") if issubclass(type(module), types.ModuleType) else {}
@@ -36,14 +37,14 @@ def namespace_of(name: str) -> dict[str, Any]:
 def file_of(name: str) -> str:
     """Return the file of a module without importing it, or "" if it has none."""
     if name in sys.modules:
-        return str(namespace_of(name).get("__file__") or "")
+        return str(_namespace_of(name).get("__file__") or "")
     spec = _spec_of(name)
     return (spec.origin or "") if spec else ""
 
 
 def _spec_of(name: str) -> importlib.machinery.ModuleSpec | None:
     if name in sys.modules:
-        return namespace_of(name).get("__spec__")
+        return _namespace_of(name).get("__spec__")
     package, _, last = name.rpartition(".")
     if not package:
         return importlib.machinery.PathFinder.find_spec(name)
@@ -51,7 +52,7 @@ def _spec_of(name: str) -> importlib.machinery.ModuleSpec | None:
     return importlib.machinery.PathFinder.find_spec(last, list(folders)) if folders else None
 
 
-def is_of_program(name: str, packages: Collection[str]) -> bool:
+def _is_of_program(name: str, packages: Collection[str]) -> bool:
     """Tell whether a module is the program's own. Of the installed packages, only `packages` are."""
     package = name.partition(".")[0]
     if package in sys.stdlib_module_names or package == "pytikv":
@@ -59,90 +60,139 @@ def is_of_program(name: str, packages: Collection[str]) -> bool:
     if package in packages:
         return True
     # A namespace package has folders, but no file.
-    place = file_of(name) or namespace_of(name).get("__path__")
+    place = file_of(name) or _namespace_of(name).get("__path__")
     return bool(place) and not is_installed(place)
 
 
+def loaded_modules(packages: Collection[str]) -> list[str]:
+    """Return the program's modules that this process has imported from Python files."""
+    return [name for name in list(sys.modules) if _has_python_file(name) and _is_of_program(name, packages)]
+
+
 def versions_of(names: Iterable[str], packages: Collection[str]) -> dict[str, str]:
-    """Return the versions of some modules, and of the program's modules that their import statements lead to."""
+    """Return the versions of some modules, and of the program's modules that their imports lead to."""
     found: dict[str, str] = {}
-    waiting, bytes_left = sorted(names), MAX_PARSED_BYTES
+    waiting = sorted(names)
+    seen = set(waiting)
+    bytes_left = MAX_PARSED_BYTES
     for name in waiting:
-        if name not in found and is_of_program(name, packages) and file_of(name).endswith(".py"):
-            parses = bytes_left > 0 and not is_installed(file_of(name))
-            found[name], imports, parsed_bytes = _outline_of(name, parses=parses)
-            bytes_left -= parsed_bytes
-            waiting += imports
+        if not _is_of_program(name, packages) or not (_has_python_file(name) or is_session(name)):
+            continue
+        imported = _source_of(name)
+        if imported is None:
+            found[name] = UNKNOWN
+            continue
+        parses = bytes_left > 0 and not is_installed(imported.path)
+        if parses:
+            bytes_left -= len(imported.source)
+        found[name] = _version(name, imported, parses=parses)
+        new = _imports_of(name, imported) - seen
+        seen |= new
+        waiting += sorted(new)
     return found
 
 
-def has_version(name: str, version: str) -> bool | None:
-    """Tell whether this process runs no other version of a module. Return None if either source is unknown."""
+def version_of(name: str, like: str = "") -> str | None:
+    """Return the version of a module, or None if this process lacks it. It can be compared with the version `like`."""
     if name not in sys.modules and not file_of(name):
-        return True
-    own = _outline_of(name, parses=not version.startswith(_UNPARSED)).digest
-    return None if UNKNOWN in (own, version) else own == version
-
-
-def _outline_of(name: str, *, parses: bool) -> _Outline:
+        return None
     imported = _source_of(name)
     if imported is None:
-        return _Outline(UNKNOWN)
-    if not parses:
-        return _Outline(_UNPARSED + hashlib.sha256(imported.source).hexdigest(), _loaded_relatives(name))
+        return UNKNOWN
+    return _version(name, imported, parses=like.startswith(_PARSED))
 
-    package = name if imported.path.endswith("__init__.py") else name.rpartition(".")[0]
-    outline = _parse(imported.source, namespace_of(name).get("__package__") or package)
-    if name in sys.modules and any(_was_replaced(other, imported.serial) for other in outline.imports):
-        # After `from rates import RATE`, a reload of `rates` leaves the old value here.
-        return outline._replace(digest=UNKNOWN)
-    return outline
+
+def imports_beside(function: types.FunctionType) -> frozenset[str]:
+    """Return the modules that the file or notebook cell of a function may import."""
+    lines = linecache.getlines(function.__code__.co_filename)
+    return _imports("".join(lines).encode(), function.__globals__.get("__package__"))
+
+
+def is_session(name: str) -> bool:
+    """Return True for a module that has no file to compare, such as the `__main__` of a notebook."""
+    return name in sys.modules and "." not in name and _spec_of(name) is None and not _has_python_file(name)
+
+
+def _has_python_file(name: str) -> bool:
+    path = file_of(name)
+    if name == "__main__":
+        # A script may have any name. Python puts one that is not a file in angle brackets.
+        return bool(path) and not path.startswith("<")
+    return path.endswith((".py", ".pyc"))
 
 
 def _source_of(name: str) -> Imported | None:
     path = file_of(name)
     if name in sys.modules:
         return IMPORT_LOG.get(name, path)
-    try:
-        return Imported(path, Path(path).read_bytes())
-    except OSError:
-        return None
+    file = read_file(path)
+    return Imported(path, file[0]) if file else None
 
 
-def _was_replaced(name: str, after: int) -> bool:
-    imported = _source_of(name) if name in sys.modules and is_of_program(name, ()) else None
-    return imported is not None and imported.replaces and imported.serial > after
+def _version(name: str, imported: Imported, *, parses: bool) -> str:
+    if name in sys.modules and _may_hold_replaced_values(name, imported):
+        return UNKNOWN
+    return _syntax_digest(imported.source) if parses else _text_digest(imported.source)
 
 
-def _loaded_relatives(name: str) -> list[str]:
-    """The imports of an unparsed module are unknown, so all loaded modules of its package count."""
-    if "." in name:
-        return [name.partition(".")[0]]
-    return [other for other in list(sys.modules) if other.startswith(f"{name}.")]
+def _may_hold_replaced_values(name: str, imported: Imported) -> bool:
+    """After `from rates import RATE`, a reload of `rates` leaves the old value in the module that has imported it."""
+    replaced = IMPORT_LOG.replaced_after(imported.serial)
+    if not replaced or replaced.isdisjoint(_imports_of(name, imported)):
+        return False
+    # Here a match within a string or a comment would refuse the worker.
+    statements = imported._replace(source=_import_statements(imported.source))
+    return not replaced.isdisjoint(_imports_of(name, statements))
+
+
+@functools.lru_cache(maxsize=256)
+def _import_statements(source: bytes) -> bytes:
+    with contextlib.suppress(SyntaxError, ValueError, RecursionError):
+        nodes = [node for node in ast.walk(ast.parse(source)) if isinstance(node, ast.Import | ast.ImportFrom)]
+        return "\n".join(map(ast.unparse, nodes)).encode()
+    return source
+
+
+def _text_digest(source: bytes) -> str:
+    # Git may give a file other line endings on Windows.
+    return hashlib.sha256(source.replace(b"\r\n", b"\n")).hexdigest()
 
 
 @functools.lru_cache(maxsize=4096)
-def _parse(source: bytes, package: str) -> _Outline:
-    """Comments and layout do not change the digest."""
-    try:
-        tree = ast.parse(importlib.util.decode_source(source))
-        digest = hashlib.sha256(ascii(ast.unparse(tree)).encode()).hexdigest()
-        return _Outline(digest, sorted(set(_imports(tree, package))), len(source))
-    except SyntaxError, ValueError, RecursionError:
-        return _Outline(hashlib.sha256(source).hexdigest())
+def _syntax_digest(source: bytes) -> str:
+    """Comments and layout do not change this digest."""
+    with contextlib.suppress(SyntaxError, ValueError, RecursionError):
+        source = ascii(ast.unparse(ast.parse(importlib.util.decode_source(source)))).encode()
+    return _PARSED + _text_digest(source)
 
 
-def _imports(tree: ast.AST, package: str) -> Iterator[str]:
-    for node in ast.walk(tree):
-        if isinstance(node, ast.Import):
-            for alias in node.names:
-                yield from imported_by(alias.name, (), package)
-        elif isinstance(node, ast.ImportFrom):
-            members = [alias.name for alias in node.names]
-            yield from imported_by("." * node.level + (node.module or ""), members, package)
+def _imports_of(name: str, imported: Imported) -> frozenset[str]:
+    package = name if imported.path.endswith("__init__.py") else name.rpartition(".")[0]
+    return _imports(imported.source, _namespace_of(name).get("__package__") or package)
 
 
-def imported_by(module: str, members: Iterable[str], package: str | None) -> Iterator[str]:
+@functools.lru_cache(maxsize=4096)
+def _imports(source: bytes, package: str | None) -> frozenset[str]:
+    """Return the names of the modules that a source may import, among other names.
+
+    A search of the text is quick enough for a large program. A wrong match costs at most one more comparison.
+    """
+    text = source.decode(errors="replace").replace("\r\n", "\n").replace("\\\n", " ")
+    found: set[str] = set()
+    for module, listed in _IMPORT.findall(text):
+        names = _NAME.findall(_COMMENT.sub("", listed))
+        if module:
+            found.update(_imported_by(module, names, package))
+        else:
+            found.update(one for name in names for one in _imported_by(name, (), package))
+    if _IMPORT_BY_NAME.search(text):
+        found.update(one for name in _QUOTED_NAME.findall(text) for one in _imported_by(name, (), package))
+    # Most scripts quote this name, and it means another module in each program.
+    found -= {"__main__", "__mp_main__"}
+    return frozenset(name for name in found if all(map(str.isidentifier, name.split("."))))
+
+
+def _imported_by(module: str, members: Iterable[str], package: str | None) -> Iterator[str]:
     """Yield the modules that `from module import members` may import within a package."""
     with contextlib.suppress(ImportError):
         module = importlib.util.resolve_name(module, package)

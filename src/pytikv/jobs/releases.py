@@ -1,41 +1,34 @@
-"""Refuse a worker that has other tables, code or constants than its caller. A pickle has only their names.
+"""Refuse a worker that has other tables or other source code than its caller. A pickle has only their names.
 
-The caller sends a digest of each global name that the job can reach, and the worker compares them with its own:
+The caller sends a digest of the source of each of the application's modules, as `introspection.import_log` has it.
+There are two groups:
 
-- If all digests are equal, the job runs. The caller logs a warning if the source files differ.
-- If a digest differs but both have imported the same sources, the name is a variable, such as a cache. The job runs,
-  and the caller logs a warning.
-- If a digest differs and the sources differ too, the worker is refused.
-- If a digest differs and a source is unknown, the worker is refused only for other code or another immutable constant,
-  or if the package was reinstalled while the worker ran.
+- The *job's modules* define the functions and classes in its pickle, or are imported by those that do. The worker must
+  provably have the same source. If it has not imported such a module yet, the file that it would import counts.
+- The caller's *other modules* can affect a job too, for example by registering a callback. They are compared if the
+  worker has imported them. If a function is sent by value, nothing tells what it uses, so their files count as well.
 
-The caller also logs the names that cannot be compared.
-
-To know the sources, `pytikv.model` adds an entry to `sys.meta_path` that reads the application's files as they are
-imported. Installed packages are compared only if the job's own functions or classes are from them. A module whose name
-the job computes is not compared.
+An installed package belongs to the application only if a function or class of the job is from it.
 """
 
-import contextlib
 import functools
-import importlib
-import textwrap
+import sys
 import types
-from collections.abc import Collection, Hashable, Sequence
-from typing import Any, Final, NamedTuple
+from collections.abc import Collection, Sequence
+from typing import Any, Final
 
 from pytikv._version import __version__
 from pytikv.errors import InvalidArgument
 from pytikv.introspection.functions import is_library
 from pytikv.introspection.import_log import IMPORT_LOG
-from pytikv.introspection.module_versions import file_of, has_version, versions_of
-from pytikv.introspection.used_globals import (
-    ConstantDigest,
-    GlobalName,
-    UsedGlobals,
-    ValueDigest,
-    code_digest,
-    module_name,
+from pytikv.introspection.module_versions import (
+    UNKNOWN,
+    file_of,
+    imports_beside,
+    is_session,
+    loaded_modules,
+    version_of,
+    versions_of,
 )
 from pytikv.jobs.source_modules import source_of
 
@@ -43,51 +36,25 @@ _ADVICE: Final = (
     "start the workers again with the caller's release, and restart the caller too if its source files have changed "
     "since it started"
 )
-_OWN_VALUE: Final = (
-    "a worker has its own value of {}: if the job needs the caller's value, pass it to the function with "
-    "functools.partial"
+_OTHER_SOURCE: Final = "a worker has another version of module {} than the caller: " + _ADVICE
+_UNKNOWN_SOURCE: Final = (
+    "a worker may have another version of module {0} than the caller, because {1} does not know which source it has "
+    "loaded: restart {1}. If that does not help, let it run `from pytikv.model import Table` before it imports {0}"
 )
-_OWN_RUN: Final = (
-    "a worker has its own value of {}, since it runs a migration file only once: if that value comes from the "
-    "environment, such as the name of a tenant, restart the workers with the caller's environment"
+_NO_SOURCE: Final = (
+    "a worker may have another version of module {} than the caller, and there is no file to compare: move the job's "
+    "functions and classes into a module"
 )
-_UNCOMPARED: Final = (
-    "a worker uses its own value of {}, which cannot be compared with the caller's: if the worker's value may be out "
-    "of date, start the workers again"
-)
-_EDITED: Final = (
-    "a worker may have another version of module {} than the caller. The job runs, because the functions and "
-    "constants that it uses are equal: if it depends on anything else in that module, start the workers again"
-)
-
 _OTHER_PYTIKV: Final = "a worker has pytikv {}, but the caller has {}: install the same version for both"
+
+_DATA_LIBRARIES: Final = ("cloudpickle", "numpy", "pandas", "polars", "pyarrow")
+"""Their objects are often in a job's pickle, and some of their files differ from one platform to the next."""
 
 IMPORT_LOG.start()
 
 
-class _Constants(NamedTuple):
-    """Digests of what a running process cannot change in a global value: its immutable contents and its code."""
-
-    immutable: bytes
-    code: dict[str, set[bytes]]
-    """The digests of the value's class and of the functions that it contains, by name, even if the value is mutable."""
-
-    @staticmethod
-    def of(value: object, whole: ValueDigest, packages: Collection[str]) -> _Constants:
-        code = {type(value).__qualname__: {ConstantDigest(type(value), packages).digest}}
-        for function in whole.functions:
-            name = f"{module_name(function.__module__)}.{function.__qualname__}"
-            code.setdefault(name, set()).add(code_digest(function, packages))
-        return _Constants(ConstantDigest(value, packages).digest, code)
-
-    def has_other_code(self, other: _Constants) -> bool:
-        # Lambdas share a name, and a cache may have more of them in one process.
-        pairs = [(self.code[name], other.code[name]) for name in self.code.keys() & other.code.keys()]
-        return any(mine - theirs and theirs - mine for mine, theirs in pairs)
-
-
 class CallerRelease:
-    """A fingerprint of the caller's pytikv version, tables and code, which a worker compares with its own.
+    """A fingerprint of the caller's pytikv version, tables and sources, which a worker compares with its own.
 
     `pickled` lists all objects in the pickle of the work function. `by_value` names the modules whose code the pickle
     contains, and which therefore need no comparison.
@@ -99,99 +66,72 @@ class CallerRelease:
         self._tables = [(table, table._declaration_for_workers()) for table in tables]
 
         code = list(filter(_is_code_of_program, pickled))
-        self._packages = {module_name(one.__module__).partition(".")[0] for one in code}
-        used = UsedGlobals(self._packages)
-        modules = [one.__name__ for one in pickled if type(one) is types.ModuleType]
-        used.add_modules(name for name in modules if not _is_within(name, by_value))
-        for one in code:
-            _add_root(used, one, by_value)
-        used.follow()
-
-        self._digests = {name: found.digest for name, found in used.digests.items()}
-        self._constants = {name: _Constants.of(name.value, one, self._packages) for name, one in used.digests.items()}
-        self._variables = used.assigned.union(filter(_is_session_state, used.digests))
-        self._versions = versions_of({name.module for name in (*used.digests, *used.skipped)}, self._packages)
-        self._uncompared = [name for name, found in used.digests.items() if not found.is_complete]
-        self._uncompared += sorted(used.skipped)
-        self._unimported = versions_of(used.unimported, self._packages)
+        packages = {_module_of(one).partition(".")[0] for one in code}
+        sent = [one for one in code if _is_sent_by_value(one, by_value)]
+        roots = set(map(_module_of, code))
+        roots.update(one.__name__ for one in pickled if type(one) is types.ModuleType)
+        roots.update(*map(imports_beside, sent))
+        self._versions = versions_of([name for name in roots if not _is_within(name, by_value)], packages)
+        self._sessions = set(filter(is_session, self._versions))
         self.sources = list(filter(None, map(source_of, self._versions)))
         """The modules that a worker must load before it can unpickle the job."""
 
-    def require_same(self) -> list[str]:
-        """In a worker, raise InvalidArgument if its code differs. Return the names of the variables that differ."""
+        others = [name for name in loaded_modules(packages) if name not in self._versions]
+        self._other_versions = {name: version_of(name) for name in others if not _is_within(name, by_value)}
+        self._has_sent_code = bool(sent)
+        self._script = file_of("__main__")
+
+    def require_same(self) -> None:
+        """In a worker, raise InvalidArgument if its tables or sources may differ from the caller's."""
         # Pickles hold the fields of options and queries by position, and each minor version may move them.
         if _minor_version(self._pytikv_version) != _minor_version(__version__):
             raise InvalidArgument(_OTHER_PYTIKV.format(__version__, self._pytikv_version))
         for table, (name, digest) in self._tables:
             if table._declaration_for_workers() != (name, digest):
                 raise InvalidArgument(f"a worker has other fields or types for {name} than the caller: {_ADVICE}")
-        # The caller has no values of a module that only the body of a function imports.
-        _require_versions(self._unimported, "the job may import it")
 
-        own = self._own_digests()
-        differing = [name for name, digest in self._digests.items() if own[name].digest != digest]
-        if differing:
-            _require_versions(self._versions, f"{differing[0]} differs")
-            self._require_constants({name: own[name] for name in differing})
-        elif self._uncompared:
-            _require_versions(self._versions, f"{self._uncompared[0]} cannot be compared")
-        return list(map(str, differing))
-
-    def _require_constants(self, differing: dict[GlobalName, ValueDigest]) -> None:
-        """Raise InvalidArgument if the `differing` globals have other code or other immutable values.
-
-        If both processes imported the same sources, a global that differs is a variable, and is accepted.
-        """
-        has_equal_sources = not self.edited_modules()
-        for name, whole in differing.items():
-            if has_equal_sources and name.module in self._versions:
-                continue
-            own, wanted = _Constants.of(name.value, whole, self._packages), self._constants[name]
-            # If the package was upgraded while the worker ran, a differing dict is probably an outdated constant.
-            is_outdated = IMPORT_LOG.is_reinstalled(name.module, file_of(name.module))
-            has_other_constant = name not in self._variables and (is_outdated or own.immutable != wanted.immutable)
-            if has_other_constant or own.has_other_code(wanted):
-                raise _refusal(name.module, f"{name} differs")
-
-    def edited_modules(self) -> list[str]:
-        """In a worker, return the job's modules and their imports whose sources may differ from the caller's.
-
-        Equal digests do not rule out a difference, because an import can have side effects such as changing the
-        environment.
-        """
-        versions = self._versions | self._unimported
-        return [module for module, version in versions.items() if not has_version(module, version)]
+        # A module that the worker lacks cannot run, so it needs no comparison in either group.
+        for module, wanted in self._versions.items():
+            own = version_of(module, like=wanted)
+            if own is not None and (own != wanted or own == UNKNOWN):
+                raise self._refusal(module, wanted, own)
+        # If neither knows its source, the worker has usually inherited the module. The job does not import it.
+        for module, other in self._other_versions.items():
+            own = version_of(module) if self._can_affect_job(module) else None
+            if own is not None and own != other:
+                raise self._refusal(module, other, own)
 
     def warnings(self) -> list[str]:
         """Like `require_same`, but return the warnings that the caller should log."""
-        differing = self.require_same()
-        texts = [(_OWN_RUN if source_of(name.partition(".")[0]) else _OWN_VALUE).format(name) for name in differing]
+        self.require_same()
         if self._pytikv_version != __version__:
-            texts.append(_OTHER_PYTIKV.format(__version__, self._pytikv_version))
-        if uncompared := [name for name in map(str, self._uncompared) if name not in differing]:
-            texts.append(_UNCOMPARED.format(textwrap.shorten(", ".join(uncompared), 300)))
-        return texts + [_EDITED.format(module) for module in self.edited_modules()[:1]]
+            return [_OTHER_PYTIKV.format(__version__, self._pytikv_version)]
+        return []
 
-    def _own_digests(self) -> dict[GlobalName, ValueDigest]:
-        for module in sorted({name.module for name in self._digests}):
-            # The code may import it only in a branch that never runs here.
-            with contextlib.suppress(Exception):
-                importlib.import_module(module)
-        return {name: ValueDigest(name.value, self._packages) for name in self._digests}
+    def _can_affect_job(self, module: str) -> bool:
+        """In a worker, return True if one of the caller's other modules must be compared."""
+        if module in ("__main__", "__mp_main__"):
+            # A worker may be another program.
+            return module == "__main__" and file_of(module) == self._script
+        return self._has_sent_code or module in sys.modules
+
+    def _refusal(self, module: str, of_caller: str | None, of_worker: str) -> InvalidArgument:
+        if module in self._sessions:
+            return InvalidArgument(_NO_SOURCE.format(module))
+        if of_caller == UNKNOWN:
+            return InvalidArgument(_UNKNOWN_SOURCE.format(module, "the caller"))
+        if of_worker == UNKNOWN:
+            return InvalidArgument(_UNKNOWN_SOURCE.format(module, "the worker"))
+        return InvalidArgument(_OTHER_SOURCE.format(module))
 
 
 def _minor_version(version: str) -> list[str]:
     return version.split(".")[:2]
 
 
-def _require_versions(versions: dict[str, str], reason: str) -> None:
-    for module, version in versions.items():
-        if has_version(module, version) is False:
-            raise _refusal(module, reason)
-
-
-def _refusal(module: str, reason: str) -> InvalidArgument:
-    return InvalidArgument(f"a worker has another version of module {module} than the caller, and {reason}: {_ADVICE}")
+def _module_of(code: Any) -> str:
+    # multiprocessing gives the script another name in its workers.
+    return "__main__" if code.__module__ == "__mp_main__" else str(code.__module__)
 
 
 def _is_code_of_program(value: Any) -> bool:
@@ -199,24 +139,15 @@ def _is_code_of_program(value: Any) -> bool:
         return False
     # The program's function may be inside a library's decorator.
     is_own = not is_library(value) or not is_library(getattr(value, "__wrapped__", value))
-    return is_own and not _is_within(str(value.__module__), ["cloudpickle"])
+    return is_own and not _is_within(str(value.__module__), _DATA_LIBRARIES)
+
+
+def _is_sent_by_value(code: Any, by_value: Collection[str]) -> bool:
+    """Return True for a function that is pickled with its code, as each lambda and nested function must be."""
+    if not isinstance(code, types.FunctionType):
+        return False
+    return "<" in code.__qualname__ or _is_within(_module_of(code), by_value)
 
 
 def _is_within(module: str, packages: Collection[str]) -> bool:
     return any(f"{module}.".startswith(f"{package}.") for package in packages)
-
-
-def _add_root(used: UsedGlobals, code: Any, by_value: Collection[str]) -> None:
-    home, (first, *rest) = module_name(code.__module__), code.__qualname__.split(".")
-    found = GlobalName(home, first).value
-    for name in rest:
-        found = getattr(found, name, None)
-    if found is code and not _is_within(home, by_value):
-        used.add_name(GlobalName(home, first))
-    elif isinstance(code, types.FunctionType):
-        used.add_function(code, has_own_globals=True)
-
-
-def _is_session_state(name: GlobalName) -> bool:
-    """Return True if a global may be a variable of an interactive session, which has no source file to compare."""
-    return not file_of(name.module).endswith(".py") and (name.value is None or not isinstance(name.value, Hashable))
