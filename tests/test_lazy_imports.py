@@ -1,4 +1,4 @@
-"""`--tables` and the workers of a job see through `lazy import`."""
+"""`--tables` and the workers of a job see through `lazy import`, and clients work if all imports are lazy."""
 
 import subprocess
 import sys
@@ -97,3 +97,31 @@ def test_a_worker_compares_lazily_imported_code(new_place, tmp_path, imports, ca
         (tmp_path / process / "rates.py").write_text(f"def scaled(n): return n * {own_factor}")
     command = [sys.executable, "-c", BACKFILL, new_place("served").url, str(is_used_before)]
     assert subprocess.check_output(command, cwd=tmp_path, text=True, timeout=100).strip() == expected
+
+
+ALL_LAZY = """
+import asyncio, dataclasses, sys
+sys.set_lazy_imports_filter(lambda importer, name, members: name != "colorsys")
+import pytikv
+from pytikv.model import Table
+
+async def count():
+    async with await pytikv.connect_async(sys.argv[1]) as db:
+        return await rows.select(n=2).count(db)
+
+Row = dataclasses.make_dataclass("Row", [("id", int), ("n", int)])
+rows = Table("row", Row, key="id", index=["n"])
+with pytikv.connect(sys.argv[1]) as db:
+    rows.put(db, Row(1, 2))
+    print(rows.get(db, 1).n, asyncio.run(count()), pytikv.errors.ConfigError.__name__)
+
+import colorsys, tabnanny
+print("colorsys" in sys.modules, "tabnanny" in sys.modules)
+"""
+
+
+@pytest.mark.parametrize("is_remote", [False, True], ids=["embedded", "remote"])
+def test_clients_work_if_all_imports_are_lazy_and_the_applications_filter_stays(new_place, is_remote):
+    url = new_place("served").url if is_remote else "embedded://:memory:shared"
+    command = [sys.executable, "-X", "lazy_imports=all", "-c", ALL_LAZY, url]
+    assert subprocess.check_output(command, text=True, timeout=100).splitlines() == ["2 1 ConfigError", "True False"]

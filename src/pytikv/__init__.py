@@ -13,7 +13,14 @@ write single keys without transactions.
 
 from __future__ import annotations
 
+import sys
 from typing import TYPE_CHECKING
+
+# This must precede the package's other imports.
+if sys.version_info >= (3, 15):
+    from pytikv._support.eager_imports import keep_imports_eager
+
+    keep_imports_eager()
 
 from pytikv._support.lazy import LazyNames, advise_on_imports
 from pytikv._version import __version__

@@ -33,7 +33,8 @@ class _ImportAdvice:
 def advise_on_imports() -> None:
     """Add the advice to the error of `from pytikv import Table`, which discards the text of an AttributeError.
 
-    Python asks the last finder only after it has found no file, so other imports cost nothing more.
+    Python asks the last finder only after it has found no file, so other imports cost nothing more. If
+    `__getattr__` raised the ImportError instead, `hasattr` would raise it too.
     """
     sys.meta_path.append(_ImportAdvice())
 

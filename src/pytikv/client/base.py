@@ -22,6 +22,7 @@ from pytikv.errors import ConfigError, WrongType
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.forks import notice_fork
 from pytikv.rt.interface import Runtime
+from pytikv.rt.subinterpreters import require_daemon_threads
 from pytikv.rt.tls import HeldTls
 from pytikv.settings.client_config import ClientConfig, GatheredConfig, check_config, gather_config
 from pytikv.types import KeyRange
@@ -152,6 +153,7 @@ class AsyncBase[BackendT: Backend]:
 
     @classmethod
     async def _open(cls, rt: Runtime, target: ConnectTarget, options: Mapping[str, Any]) -> Self:
+        require_daemon_threads()
         given: Any = getattr(target, "_last_core", target)
         is_client = isinstance(given, AsyncBase)
         place, config = _config_like(given, options) if is_client else client_config(given, options)

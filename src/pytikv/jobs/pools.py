@@ -21,12 +21,13 @@ from typing import Any, Final, Protocol
 from pytikv.calls.current import copy_for_worker, current_context, current_deadline
 from pytikv.calls.outcome import count_writes
 from pytikv.client.handover import blocking_client
-from pytikv.errors import DeadlineExceeded, TikvError
+from pytikv.errors import DeadlineExceeded, InvalidArgument, TikvError
 from pytikv.jobs import detached, fence, worker
 from pytikv.jobs.errors import WorkerFailed
 from pytikv.jobs.gate import Gate
 from pytikv.jobs.parts import JobPart
 from pytikv.jobs.slices import SliceRequest, SliceResult, TimeSlice, Work
+from pytikv.rt import subinterpreters
 from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
@@ -307,9 +308,13 @@ class _ProcessPool(_ExecutorPool):
 
 def shares_memory(executor: Executor | None) -> bool:
     """Return True if the executor runs its tasks in this interpreter, so that nothing is pickled."""
+    return executor is None or (isinstance(executor, ThreadPoolExecutor) and not _uses_subinterpreters(executor))
+
+
+def _uses_subinterpreters(executor: Executor | None) -> bool:
     # InterpreterPoolExecutor is a subclass of ThreadPoolExecutor. A Python without subinterpreters lacks it.
     interpreters: Any = getattr(concurrent.futures, "InterpreterPoolExecutor", ())
-    return executor is None or (isinstance(executor, ThreadPoolExecutor) and not isinstance(executor, interpreters))
+    return isinstance(executor, interpreters)
 
 
 @contextlib.asynccontextmanager
@@ -331,6 +336,8 @@ async def open_pool(
     if executor is None and (jobs == 1 or inspect.iscoroutinefunction(work)):
         yield _InlinePool(rt, clients, work, jobs, reports)
         return
+    if _uses_subinterpreters(executor):
+        raise InvalidArgument(subinterpreters.UNSUPPORTED)
     async with contextlib.AsyncExitStack() as stack:
         max_concurrency = _MAX_CONCURRENCY
         if executor is None:

@@ -87,6 +87,7 @@ from pytikv.model.storage.table_schema import DeclaredTable, FieldSpec, Index, K
 from pytikv.model.storage.text_layout import declared_layout
 from pytikv.model.storage.upgrades import UpgradeFunction, Upgrades
 from pytikv.model.whole_table import TableUpkeep
+from pytikv.rt.subinterpreters import require_daemon_threads
 
 if TYPE_CHECKING:
     from pytikv.model.reflection.rows import Reflection
@@ -181,6 +182,7 @@ class Table[R](TableUpdates[R], TableUpkeep[R], TakesFields):
         updated: str | None = None,
         checks: Mapping[str, Condition | Expression] | None = None,
     ) -> None:
+        require_daemon_threads()
         if not isinstance(secret, (bytes, bytearray, memoryview)):
             raise WrongType(f"the secret of a table must be bytes, not {type(secret).__name__}")
         check_index_list(name, "unique", unique)
