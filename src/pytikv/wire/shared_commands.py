@@ -1,12 +1,13 @@
 """Replaces queued commands that have the same *partners* by one batch command, when their stream is flushed.
 
 This happens below deadlines, cancellation and retries. Each *member* of a batch keeps its own entry among the pending
-commands, and gets the response that its own command would have got. No command waits for a partner.
+commands, and gets the response that its own command would have got. No command waits for a partner, and the writes of
+a key leave in the order in which they were queued.
 
 This module only keeps the books. `client.requests.shared_requests` knows the messages.
 """
 
-from collections.abc import Callable, Hashable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple, Protocol
 
 from pytikv.wire.errors import RpcError
@@ -18,17 +19,15 @@ class Batch(NamedTuple):
 
     slot: int
     request: bytes
-    members: Sequence[bytes]
-    """The ids of the commands that it replaces."""
     split: Callable[[bytes], Sequence[bytes | None]]
     """Returns the response for each member. None: the batch has had no effect on it, so it must be sent alone."""
 
 
-type Join = Callable[[Mapping[bytes, bytes]], Batch]
-"""Makes a batch of requests, which are given by their ids. The first has the latest deadline."""
+type Join = Callable[[Sequence[bytes]], Batch]
+"""Makes a batch of requests. The first has the latest deadline."""
 
-type Partners = tuple[Join, *tuple[Hashable, ...]]
-"""Commands may share a batch if this value is equal."""
+type Partners = tuple[Join, Hashable, bytes | None]
+"""How a command is joined, a value that all members of a batch have in common, and the key that it writes, if any."""
 
 type Queued = tuple[bytes, bytes]
 """A command that is not sent yet: the bytes before its request, and the request."""
@@ -52,10 +51,10 @@ class _Members:
 
     __slots__ = ("_commands", "_split", "_stream")
 
-    def __init__(self, stream: Commands, batch: Batch) -> None:
+    def __init__(self, stream: Commands, batch: Batch, commands: Mapping[bytes, Queued]) -> None:
         self._stream = stream
         self._split = batch.split
-        self._commands = {ident: stream.queued.pop(ident) for ident in batch.members}
+        self._commands = commands
 
     def done(self) -> bool:
         return False
@@ -78,19 +77,42 @@ class _Members:
             self._stream.fail(ident, error)
 
 
+def grouped(idents: Iterable[bytes], partners: Mapping[bytes, Partners]) -> list[list[bytes]]:
+    """Divide commands into those that are sent as one. Each group has the position of its first command."""
+    groups: dict[Hashable, list[bytes]] = {}
+    written: set[bytes] = set()
+    barriers = 0
+    for ident in idents:
+        if ident not in partners:
+            # Such a command may write any key, so no later write may move ahead of it.
+            barriers += 1
+            groups[ident] = [ident]
+            continue
+        join, common, key = partners[ident]
+        if key is None:
+            groups.setdefault((join, common), []).append(ident)
+        elif key in written:
+            groups[ident] = [ident]
+        else:
+            written.add(key)
+            groups.setdefault((join, common, barriers), []).append(ident)
+    return list(groups.values())
+
+
 def share(stream: Commands, partners: Mapping[bytes, Partners]) -> None:
     """Replace the queued commands by batches where possible. `partners` has the ids of those that may share."""
     queued, pending = stream.queued, stream.pending
-    groups: dict[Partners, list[bytes]] = {}
-    for ident, key in partners.items():
-        if ident in queued:
-            groups.setdefault(key, []).append(ident)
-
-    for key, idents in groups.items():
+    groups = grouped(queued, partners)
+    if len(groups) == len(queued):
+        return
+    stream.queued = {}
+    for idents in groups:
         if len(idents) == 1:
+            stream.queued[idents[0]] = queued[idents[0]]
             continue
         latest = max(idents, key=lambda ident: pending[ident][2])
-        join = key[0]
-        batch = join({ident: queued[ident][1] for ident in (latest, *idents)})
+        commands = {ident: queued[ident] for ident in (latest, *idents)}
+        join = partners[latest][0]
+        batch = join([request for _, request in commands.values()])
         _, _, deadline, leeway = pending[latest]
-        stream.submit(batch.slot, batch.request, _Members(stream, batch), deadline, leeway)
+        stream.submit(batch.slot, batch.request, _Members(stream, batch, commands), deadline, leeway)

@@ -1,5 +1,7 @@
 """Concurrent gets and raw puts share a batch request, and no caller can tell."""
 
+import itertools
+
 import pytest
 
 import pytikv
@@ -65,6 +67,18 @@ async def test_a_second_put_of_a_key_and_a_large_put_go_alone(sim, tap):
     kv = await raw(sim, tap)
     await sim.rt.gather(kv.put(b"a", b"1"), kv.put(b"a", b"2"), kv.put(b"b", b"3"), kv.put(b"c", bytes(5000)))
     assert tap.names() == {"RawBatchPut": 1, "RawPut": 2}
+
+
+@pytest.mark.parametrize(
+    "calls", list(itertools.permutations(["put 1", "put 2", "put other", "delete"])), ids=", ".join
+)
+@in_simulation
+async def test_the_writes_of_a_key_keep_their_order(sim, tap, calls):
+    kv = await raw(sim, tap)
+    writes = {"put 1": (b"k", b"1"), "put 2": (b"k", b"2"), "put other": (b"other", b"3"), "delete": (b"k", None)}
+    pairs = [writes[name] for name in calls]
+    await sim.rt.gather(*(kv.delete(key) if value is None else kv.put(key, value) for key, value in pairs))
+    assert await kv.get(b"k") == dict(pairs)[b"k"]
 
 
 @in_simulation

@@ -100,6 +100,11 @@ class ConnectionPool:
         """Whether the pool was closed or abandoned."""
         return self._connector.slots.is_closed
 
+    def is_ready(self, address: str) -> bool:
+        """Return True if `channel` would return a shared channel without waiting."""
+        assert isinstance(self._channels, SharedChannels)
+        return self._channels.is_ready(address)
+
     def count_streams(self, channel: ClientChannel, change: int) -> None:
         """Note that a stream that outlives calls has begun (1) or ended (-1) on a shared channel."""
         assert isinstance(self._channels, SharedChannels)

@@ -55,6 +55,13 @@ class SharedChannels:
                 return channel
         return await self._share(state, deadline)
 
+    def is_ready(self, address: str) -> bool:
+        """See `ConnectionPool.is_ready`."""
+        state = self._addresses.get(address)
+        if state is None or not self._unchecked_below or any(channel.is_behind() for channel in state.channels):
+            return False
+        return any(map(self.connector.is_fresh, state.channels))
+
     async def _share(self, state: Address, deadline: float) -> ClientChannel:
         """Return a usable channel, which opens one first if there is none."""
         if not self._unchecked_below:

@@ -63,7 +63,7 @@ class RemoteRaw(RemoteView):
         self._checked_size = checked_size(config)
         self._cf = config.cf.encode()
         self._get_size = PageSize(config.batch_keys, config.batch_keys)
-        self._get_kind = (join_raw_gets, self._cf) if self.shares_requests else None
+        self._get_partners = (join_raw_gets, self._cf, None) if self.shares_requests else None
 
     @property
     def txn_backend(self) -> TxnBackend:
@@ -92,7 +92,8 @@ class RemoteRaw(RemoteView):
     def get(self, key: bytes) -> Coroutine[Any, Any, bytes | None]:
         key = self._prefix + key
         body = encode_get(key, self._cf)
-        return self._send(rpcs.RAW_GET, key, body, _read_get, at_leader=self._reads_at_leader, kind=self._get_kind)
+        at_leader, partners = self._reads_at_leader, self._get_partners
+        return self._send(rpcs.RAW_GET, key, body, _read_get, at_leader=at_leader, partners=partners)
 
     def put(self, key: bytes, value: bytes, ttl: int) -> Coroutine[Any, Any, None]:
         if self._cf:
@@ -100,9 +101,9 @@ class RemoteRaw(RemoteView):
         key = self._prefix + key
         is_atomic = self.config.atomic
         body = encode_put(key, value, ttl, is_atomic, self._cf)
-        if self.shares_requests and len(body) <= MAX_SHARED_BYTES:
-            return self._send(rpcs.RAW_PUT, key, body, _read_put, kind=(join_raw_puts, self._cf, is_atomic, ttl))
-        return self._send(rpcs.RAW_PUT, key, body, _read_put)
+        may_share = self.shares_requests and len(body) <= MAX_SHARED_BYTES
+        partners = (join_raw_puts, (self._cf, is_atomic, ttl), key) if may_share else None
+        return self._send(rpcs.RAW_PUT, key, body, _read_put, partners=partners)
 
     def delete(self, key: bytes) -> Coroutine[Any, Any, None]:
         if self._cf:

@@ -148,7 +148,7 @@ class RemoteView:
         extra: Extra = ...,
         *,
         at_leader: bool = ...,
-        kind: Partners | None = ...,
+        partners: Partners | None = ...,
     ) -> T: ...
     @overload
     async def _send[T](
@@ -173,14 +173,14 @@ class RemoteView:
         at_leader: bool = True,
         is_scan: bool = False,
         end: float = 0.0,
-        kind: Partners | None = None,
+        partners: Partners | None = None,
     ) -> T | Call:
         """Send a command, and return what `read` makes of the response. Raises the TikvError that ends the call.
 
         `to` is the command's only key, or a region from `_fast_region`. Several keys may have to be divided after a
         failure, so then the result is a `Call`, with which the caller sends the same request through the sender.
         `at_leader`: whether to ask the leader first. `end`: the deadline of a call that has begun earlier.
-        `kind`: if the command may share a request, the function that joins it and the options that must be equal.
+        `partners`: given if the command may share a request. Its route and context are added here.
         """
         now = self._now()
         region: CachedRegion | None = None
@@ -204,7 +204,9 @@ class RemoteView:
             if context:
                 result: RpcResult
                 way = route.store.way
-                partners = None if kind is None else (*kind, self._sharing_key(route, extra))
+                if partners is not None:
+                    join, options, written = partners
+                    partners = join, (options, self._sharing_key(route, extra)), written
                 try:
                     channel = await self._channel(way, deadline)
                     result = await channel.batch(rpc.slot, context + body, deadline, (now, end), partners)

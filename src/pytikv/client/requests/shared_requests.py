@@ -9,7 +9,7 @@ A region error concerns all members alike, so each gets it, and continues by its
 key. Then the members that it may concern are sent alone, so that no caller gets the error of another.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -25,41 +25,36 @@ MAX_SHARED_BYTES: Final = 4 << 10
 """A larger write goes alone. It would save little, and delay the others."""
 
 
-def join_raw_gets(requests: Mapping[bytes, bytes]) -> Batch:
+def join_raw_gets(requests: Sequence[bytes]) -> Batch:
     """Return the batch for RawGet requests."""
-    gets = list(map(kvrpcpb.RawGetRequest.FromString, requests.values()))
+    gets = list(map(kvrpcpb.RawGetRequest.FromString, requests))
     keys = [get.key for get in gets]
     batch = kvrpcpb.RawBatchGetRequest(context=gets[0].context, keys=dict.fromkeys(keys), cf=gets[0].cf)
     split = partial(_split_reads, RAW_BATCH_GET, keys)
-    return Batch(RAW_BATCH_GET.slot, batch.SerializeToString(), list(requests), split)
+    return Batch(RAW_BATCH_GET.slot, batch.SerializeToString(), split)
 
 
-def join_gets(requests: Mapping[bytes, bytes]) -> Batch:
+def join_gets(requests: Sequence[bytes]) -> Batch:
     """Return the batch for KvGet requests at one timestamp."""
-    gets = list(map(kvrpcpb.GetRequest.FromString, requests.values()))
+    gets = list(map(kvrpcpb.GetRequest.FromString, requests))
     keys = [get.key for get in gets]
     batch = kvrpcpb.BatchGetRequest(context=gets[0].context, keys=dict.fromkeys(keys), version=gets[0].version)
     split = partial(_split_reads, KV_BATCH_GET, keys)
-    return Batch(KV_BATCH_GET.slot, batch.SerializeToString(), list(requests), split)
+    return Batch(KV_BATCH_GET.slot, batch.SerializeToString(), split)
 
 
-def join_raw_puts(requests: Mapping[bytes, bytes]) -> Batch:
-    """Return the batch for RawPut requests. Further puts of a key stay out of it, so that each makes a version."""
-    puts = list(map(kvrpcpb.RawPutRequest.FromString, requests.values()))
+def join_raw_puts(requests: Sequence[bytes]) -> Batch:
+    """Return the batch for RawPut requests with distinct keys."""
+    puts = list(map(kvrpcpb.RawPutRequest.FromString, requests))
     first = puts[0]
     batch = kvrpcpb.RawBatchPutRequest(context=first.context, cf=first.cf, for_cas=first.for_cas)
-    members: dict[bytes, bytes] = {}
-    for ident, put in zip(requests, puts, strict=True):
-        key = put.key
-        if key not in members:
-            members[key] = ident
-            pair = batch.pairs.add()
-            pair.key = key
-            pair.value = put.value
+    for put in puts:
+        pair = batch.pairs.add()
+        pair.key = put.key
+        pair.value = put.value
     if first.ttl:
-        batch.ttls.extend([first.ttl] * len(members))
-    split = partial(_split_puts, len(members))
-    return Batch(RAW_BATCH_PUT.slot, batch.SerializeToString(), list(members.values()), split)
+        batch.ttls.extend([first.ttl] * len(puts))
+    return Batch(RAW_BATCH_PUT.slot, batch.SerializeToString(), partial(_split_puts, len(puts)))
 
 
 def _split_reads(rpc: Rpc, keys: Sequence[bytes], data: bytes) -> Sequence[bytes | None]:

@@ -134,6 +134,14 @@ class Guard:
 
     # --- before a request ---------------------------------------------------------------------------------------------
 
+    @property
+    def has_room(self) -> bool:
+        """Whether an ordinary request would be admitted now, and not as a probe."""
+        if self._breaker is not None and self._breaker.state != "closed":
+            return False
+        bulkhead = self._bulkhead
+        return bulkhead is None or (not bulkhead.queued and bulkhead.in_flight < bulkhead.limit)
+
     def admit(self, holder: object, now: float) -> int:
         """Return a ticket for a request, or -1 if the request must `queue`. Raises Refused.
 

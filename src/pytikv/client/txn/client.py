@@ -87,6 +87,7 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
             stop()
         if (scheduler := backend.shared.get(Scheduler)) is not None:
             scheduler.close()
+        engine.SharedCommits.of(backend).close()
         engine.Heartbeats.of(backend).close()
         await engine.Background.of(backend).drain(backend.rt.now() + backend.config.timeout)
 

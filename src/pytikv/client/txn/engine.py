@@ -22,6 +22,7 @@ _HOMES: Final = {
     "PessimisticLocks": "pytikv.client.txn.writes.pessimistic",
     "Pipeline": "pytikv.client.txn.writes.pipelined",
     "RetryLocks": "pytikv.client.txn.writes.retry_locks",
+    "SharedCommits": "pytikv.client.txn.writes.shared_commits",
     "SnapshotReader": "pytikv.client.txn.reads.snapshot_reader",
     "SnapshotScan": "pytikv.client.txn.reads.scan",
     "Visibility": "pytikv.client.txn.gc.visibility",
@@ -58,6 +59,7 @@ if TYPE_CHECKING:
     from pytikv.client.txn.writes.retry_locks import HeldKeys as HeldKeys
     from pytikv.client.txn.writes.retry_locks import RetryLocks as RetryLocks
     from pytikv.client.txn.writes.rollback_check import check_reads_at_rollback as check_reads_at_rollback
+    from pytikv.client.txn.writes.shared_commits import SharedCommits as SharedCommits
 else:
     # A transaction on a backend that `connect` did not open, as in a simulation, loads the parts at their first use.
     def __getattr__(name: str) -> object:

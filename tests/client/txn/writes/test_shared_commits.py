@@ -146,17 +146,57 @@ async def test_a_group_in_doubt_is_applied_once(sim, tap, fault):
     db = await busy(sim, tap)
     tap.faults["KvPrewrite"] = FAULTS[fault]
     results = await sim.rt.gather(*(one_line_calls.write(db, put_timestamp, key) for key in KEYS))
-    first, *retries = tap.requests("KvPrewrite")
-    assert len(first.mutations) == len(KEYS)
-    # The late request finds that its transaction was rolled back.
-    assert len(retries) == (len(KEYS) if fault == "late request" else 0)
-    assert all(retry.start_version > first.min_commit_ts for retry in retries)
+    first, again = tap.requests("KvPrewrite")
+    assert (len(first.mutations), again.mutations) == (len(KEYS), first.mutations)
     await sim.rt.sleep(10)
     assert [await db.get(key) for key in KEYS] == results
-    # If the late request had been applied too, it would have left an earlier version.
-    before = db.snapshot(min([retry.start_version for retry in retries], default=first.start_version))
-    assert await before.batch_get(KEYS) == {}
     await sim.assert_nothing_is_left()
+
+
+@in_simulation
+async def test_if_the_repetition_is_refused_the_late_request_has_no_effect(sim, tap):
+    db = await busy(sim, tap)
+    holder = await (await sim.connect()).begin(pessimistic=True)
+    tap.faults["KvPrewrite"] = 8.0
+    # The repetition after 5 s meets this lock, which is gone when the first request arrives.
+    locking = [sim.after(1, holder.lock_keys(KEYS[-1:])), sim.after(6, holder.rollback())]
+    _, _, *results = await sim.rt.gather(*locking, *(one_line_calls.write(db, put_timestamp, key) for key in KEYS))
+    first, _, *retries = tap.requests("KvPrewrite")
+    assert {len(retry.mutations) for retry in retries} == {1}
+    await sim.rt.sleep(10)
+    assert [await db.get(key) for key in KEYS] == results
+    assert min(map(int, results)) > first.min_commit_ts
+    assert await db.snapshot(min(map(int, results))).batch_get(KEYS) == {}
+    await sim.assert_nothing_is_left()
+
+
+@in_simulation
+async def test_after_a_refusal_some_writes_go_alone(sim, tap):
+    db = await busy(sim, tap)
+    holder = await (await sim.connect()).begin(pessimistic=True)
+    await holder.lock_keys(KEYS[:1])
+    await sim.rt.gather(sim.after(0.1, holder.rollback()), db.put(KEYS[0], b"1"), db.put(KEYS[1], b"1"))
+    await sim.rt.gather(*map(db.get, KEYS))
+    tap.names()
+    await sim.rt.gather(*(db.put(b"%d" % number, b"1") for number in range(20)))
+    assert sizes(tap) == [1] * 16 + [4]
+
+
+@in_simulation
+async def test_writes_that_time_out_in_a_queue_are_not_applied(sim, tap):
+    db = await busy(sim, tap, bulkhead={"max_in_flight": 1, "max_queue": 100, "max_queue_s": 5.0})
+    tap.faults["KvGet"] = 1.0
+    puts = [sim.after(0.1, within(pytikv.deadline(0.2 + at / 100), db.put(key, b"1"))) for at, key in enumerate(KEYS)]
+    _, *errors = await results_of(sim, [db.get(b"slow"), *puts])
+    assert [error.outcome for error in errors] == [Outcome.NOT_APPLIED] * len(KEYS)
+
+
+@pytest.mark.parametrize("guard", ["breaker", "retry_budget"])
+@in_simulation
+async def test_a_group_in_doubt_outlasts_the_guards(sim, tap, guard):
+    db = await busy(sim, tap, **{guard: {"breaker": {"min_calls": 1}, "retry_budget": 0.001}[guard]})
+    tap.faults["KvPrewrite"] = lambda _: None
+    assert await results_of(sim, [db.put(key, b"1") for key in KEYS]) == [None] * len(KEYS)
 
 
 async def put_timestamp(txn, key):
@@ -247,9 +287,9 @@ async def test_a_cancelled_member_does_not_affect_the_others(sim, tap, position,
 
 
 @in_simulation
-async def test_all_are_undetermined_if_the_primary_cannot_be_asked(sim, tap):
-    db = await busy(sim, tap, timeout=8.0)
-    tap.faults |= {"KvPrewrite": lambda _: None, "KvCheckTxnStatus": lambda _: None}
+async def test_all_are_undetermined_if_no_response_comes_in_time(sim, tap):
+    db = await busy(sim, tap, timeout=4.0)
+    tap.faults["KvPrewrite"] = lambda _: None
     errors = await results_of(sim, [db.put(key, b"1") for key in KEYS])
     assert [type(error) for error in errors] == [CommitUndetermined] * len(KEYS)
     assert len(set(map(id, errors))) == len(KEYS)

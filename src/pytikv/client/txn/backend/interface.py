@@ -107,6 +107,10 @@ class FastWrites(Protocol):
         """Return a value that is equal for calls that may share a request. None if the present call must not share."""
         ...
 
+    def can_send_at_once(self, region: Any) -> bool:
+        """Return True if a request to a region would not have to wait for a connection or in a queue."""
+        ...
+
     async def prewrite_once(
         self, region: Any, request: PrewriteRequest, context: RequestContext, deadline: float
     ) -> Timestamp | FailedAttempt | None:

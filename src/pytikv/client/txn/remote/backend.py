@@ -171,8 +171,9 @@ class RemoteTxn(RemoteView):
         if call is None:
             # A batch treats locks differently at the latest timestamp, and returns no commit timestamps.
             may_share = self.shares_requests and version != MAX_TIMESTAMP and not need_commit_ts
-            kind = (join_gets, version) if may_share else None
-            return await self._send(rpcs.KV_GET, key, body, read, extra, at_leader=self._is_at_leader(extra), kind=kind)
+            partners = (join_gets, version, None) if may_share else None
+            at_leader = self._is_at_leader(extra)
+            return await self._send(rpcs.KV_GET, key, body, read, extra, at_leader=at_leader, partners=partners)
         return read(await self._send_with_care(rpcs.KV_GET, key, body, call, extra))
 
     def fast_region(self, start_key: bytes, end_key: bytes, context: RequestContext) -> Any:
@@ -244,6 +245,11 @@ class RemoteTxn(RemoteView):
         if not self.shares_requests or (whose is not None and whose.user_token is not None):
             return None
         return self._sharing_key(region.leader, NO_EXTRA if context is DEFAULT_CONTEXT else self._extra(context))
+
+    def can_send_at_once(self, region: Any) -> bool:
+        store, guards = region.leader.store, self._cluster.guards
+        has_room = guards is None or guards.of(store.address).has_room
+        return has_room and self._cluster.connections.is_ready(store.way)
 
     async def prewrite_once(
         self, region: Any, request: kvrpcpb.PrewriteRequest, context: RequestContext, deadline: float

@@ -85,7 +85,6 @@ from pytikv.errors import (
 )
 from pytikv.observe.telemetry import as_step
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.rt.tracebacks import bare_copy
 from pytikv.types import LOGICAL_BITS, KeyRange, Timestamp
 
 _AGE_MAX_S: Final = 24 * 3600.0
@@ -179,8 +178,6 @@ class Committer:
     is_prepared: bool = False
     """Whether the caller has run `prepare`."""
     is_in_doubt: bool = False
-    lookup_error: TikvError | None = None
-    """Why the primary key could not be asked for an outcome that was in doubt."""
     outcome: Outcome = _NOT_APPLIED
     commit_ts: Timestamp | None = None
     context: RequestContext = dataclasses.field(init=False)
@@ -249,6 +246,10 @@ class Committer:
             self.outcome = _APPLIED
         elif params.is_one_pc:
             self._on_committed(self.prewrite.one_pc_commit_ts)
+        elif self.plan.is_group:
+            # The second phase would have to check the conditions of calls that may have ended.
+            self.is_in_doubt = True
+            raise TransactionAborted("a store could not commit a group in one phase")
         else:
             await self._commit_locks(call)
 
@@ -426,7 +427,6 @@ class Committer:
                     self.outcome = _NOT_APPLIED
         except TikvError as error:
             logger.info("the outcome of transaction %d is still unknown: %s", start_ts, error)
-            self.lookup_error = bare_copy(error)
         finally:
             await self._submit(finish, "end of a commit with an unknown outcome")
 

@@ -247,9 +247,8 @@ class CommitCoordinator:
         partners = fast.write_partners(region, options._write_context)
         if partners is None:
             return None
-        commits = backend.shared.get(SharedCommits) or backend.shared.setdefault(SharedCommits, SharedCommits())
         try:
-            await commits.commit(backend, options, region, partners, member)
+            await SharedCommits.of(backend).commit(backend, options, region, partners, member)
         finally:
             if (group := member.group) is not None:
                 self.outcome, self.commit_ts = group.outcome, group.commit_ts

@@ -4,11 +4,12 @@ A *group* is the commits for one region that arrive in the same turn of the even
 disjoint keys. Each *member* has passed its own checks and conditions before it joins. The group is one transaction
 under the oldest id, so its prewrite finds every conflict that a member's own prewrite would find.
 
-A group makes a single attempt, and never waits for a lock:
+A group never waits for a connection, in a queue or for a lock. What follows depends on its first attempt:
 
-    committed                  all members are committed
-    refused, or not sent       nothing is left in the store, so each member goes on alone, and gets its own error
-    lost, or fallen to 2PC     the group is ended at its primary key; if that rolls it back, each call retries
+    committed                 all members are committed
+    refused, or not sent      nothing is left in the store, so each member goes on alone, and gets its own error
+    lost, or fallen to 2PC    a `Committer` repeats a lost request; unless that commits with 1PC, it ends the group at
+                              its primary key, and after a rollback each call retries
 
 In the last case no member may go on under its id. The lost request could still arrive, and apply its write twice.
 
@@ -16,17 +17,26 @@ A task of its own runs the group until the latest deadline, so a member that lea
 """
 
 import dataclasses
-from collections.abc import Hashable
-from typing import Any, Final
+import math
+from collections.abc import Hashable, Sequence
+from typing import Any, Final, cast
 
 from pytikv.calls.current import forget_ambient, on_behalf
 from pytikv.calls.outcome import uncounted
 from pytikv.client.connections.rpcs import KV_PREWRITE
+from pytikv.client.requests.call import FailedAttempt
 from pytikv.client.requests.failures import may_have_applied
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.writes.committer import Committer, undetermined
-from pytikv.client.txn.writes.plan import CommitParams, CommitPlan, joined_params, mutation_key, prewrite_request
+from pytikv.client.txn.writes.plan import (
+    CommitParams,
+    CommitPlan,
+    Mutation,
+    joined_params,
+    mutation_key,
+    prewrite_request,
+)
 from pytikv.errors import (
     ClientClosed,
     CommitUndetermined,
@@ -35,7 +45,6 @@ from pytikv.errors import (
     TikvError,
     TransactionAborted,
 )
-from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.rt.interface import Future, wake
 from pytikv.rt.timers import LazyTimer
 from pytikv.rt.tracebacks import bare_copy
@@ -43,6 +52,8 @@ from pytikv.types import Timestamp
 
 MAX_MEMBERS: Final = 32
 """With more calls there are several groups, so that the store works on one while the client prepares the next."""
+_PAUSE_FACTOR: Final = 8
+"""After a refusal, so many commits go alone for each member. So at most one call in nine loses a round trip."""
 _ROLLED_BACK: Final = "the request that this write shared with others was rolled back: retry the write"
 
 
@@ -55,6 +66,7 @@ class Member:
     end: float
     group: Group | None = None
     """Set while the group's request may apply the member's writes, and after it has."""
+    has_timed_out: bool = False
 
 
 class Group:
@@ -66,7 +78,8 @@ class Group:
     _cause: TikvError | None = None
     """Why the outcome is unknown."""
 
-    def __init__(self, backend: TxnBackend, options: TxnOptions, region: Any) -> None:
+    def __init__(self, commits: SharedCommits, backend: TxnBackend, options: TxnOptions, region: Any) -> None:
+        self._commits = commits
         self._backend = backend
         self._options = options
         self._region = region
@@ -102,7 +115,7 @@ class Group:
         cause: TikvError
         if self._cause is not None:
             cause = bare_copy(self._cause)
-        elif self._backend.rt.now() >= member.end:
+        elif member.has_timed_out:
             cause = DeadlineExceeded("the call timed out", outcome=Outcome.UNDETERMINED)
         else:
             cause = ClientClosed("the client was closed", outcome=Outcome.UNDETERMINED)
@@ -113,13 +126,17 @@ class Group:
     def _expire(self, now: float) -> float | None:
         for member, turn in self.waiting.items():
             if member.end <= now:
+                member.has_timed_out = True
                 wake(turn)
         return min([member.end for member in self.waiting if member.end > now], default=None)
 
     async def _commit(self) -> None:
-        now = self._backend.rt.now()
+        backend, fast = self._backend, self._backend.fast_writes
+        assert fast is not None
+        now = backend.rt.now()
         members = [member for member, turn in self.waiting.items() if member.end > now and not turn.done()]
-        if len(members) < 2:
+        # A member whose time ran out during a wait could not be told that nothing was sent.
+        if len(members) < 2 or not fast.can_send_at_once(self._region):
             return
         mutations = sorted([mutation for member in members for mutation in member.plan.mutations], key=mutation_key)
         self.params = joined_params([member.params for member in members])
@@ -129,44 +146,49 @@ class Group:
             member.group = self
 
         try:
-            is_in_doubt = await self._send(request, end)
+            attempt = await fast.prewrite_once(self._region, request, self._options.write_context(), end)
+            if isinstance(attempt, Timestamp):
+                self.outcome, self.commit_ts = Outcome.APPLIED, attempt
+                return
+            is_refused = attempt is None or self._is_refused(attempt, len(members))
         except TikvError as error:
-            is_in_doubt = error.outcome is not Outcome.NOT_APPLIED
-        if is_in_doubt:
-            await self._end_at_primary(CommitPlan(mutations), end)
-        elif self.commit_ts is None:
+            # The response was unreadable, for example. Repeating the request shows what has happened.
+            attempt, is_refused = None, error.outcome is Outcome.NOT_APPLIED
+        if is_refused:
             for member in members:
                 member.group = None
+        else:
+            await self._finish(mutations, attempt, end)
 
-    async def _send(self, request: kvrpcpb.PrewriteRequest, end: float) -> bool:
-        """Make the attempt. Return True if it has neither committed the group nor certainly been refused."""
-        fast = self._backend.fast_writes
-        assert fast is not None
-        attempt = await fast.prewrite_once(self._region, request, self._options.write_context(), end)
-        if attempt is None:
-            return False
-        if isinstance(attempt, Timestamp):
-            self.outcome, self.commit_ts = Outcome.APPLIED, attempt
-            return False
+    def _is_refused(self, attempt: FailedAttempt, member_count: int) -> bool:
+        """Return True if the request has left nothing in the store, and never will."""
         _, result = attempt.asked
         if not isinstance(result, bytes):
-            if is_lost := may_have_applied(result):
-                # The next requests first check whether the store is alive.
-                attempt.region.leader.store.doubt()
-            return is_lost
+            return not may_have_applied(result)
         response = KV_PREWRITE.read(result)
         if response.HasField("region_error"):
-            return may_have_applied(response.region_error)
-        # A response without errors and without a commit timestamp means that the store has written locks for 2PC.
-        return not response.errors
+            return not may_have_applied(response.region_error)
+        if not response.errors:
+            # The store has written locks for 2PC.
+            return False
+        self._commits.pause(_PAUSE_FACTOR * member_count)
+        return True
 
-    async def _end_at_primary(self, plan: CommitPlan, end: float) -> None:
-        backend = self._backend
-        committer = Committer(backend, self._options, self.params, plan, backend.rt.now(), is_in_doubt=True)
+    async def _finish(self, mutations: Sequence[Mutation], attempt: FailedAttempt | None, end: float) -> None:
+        """Let a `Committer` determine the outcome after `attempt`, or after a lost one if that is None."""
+        backend, plan = self._backend, CommitPlan(mutations)
+        plan.is_group = True
+        committer = Committer(backend, self._options, self.params, plan, backend.rt.now(), is_prepared=True)
+        committer.is_in_doubt = attempt is None
+        call = backend.call(end)
+        call.handed_over = attempt
         try:
-            await committer.end_after(TransactionAborted(_ROLLED_BACK), backend.call(end))
-        except CommitUndetermined:
-            self._cause = committer.lookup_error
+            await committer.run(call)
+        except CommitUndetermined as error:
+            self._cause = bare_copy(cast("TikvError", error.__cause__))
+        except TikvError:
+            # The group was not applied. Each call retries, and so meets the error itself if it lasts.
+            pass
         finally:
             self.outcome, self.commit_ts = committer.outcome, committer.commit_ts
 
@@ -176,6 +198,21 @@ class SharedCommits:
 
     def __init__(self) -> None:
         self._open: dict[Hashable, Group] = {}
+        self._pause: float = 0
+        """How many of the next commits go alone."""
+
+    @classmethod
+    def of(cls, backend: TxnBackend) -> SharedCommits:
+        """Return the instance that all views of this connection share."""
+        return backend.shared.get(cls) or backend.shared.setdefault(cls, cls())
+
+    def pause(self, count: float) -> None:
+        """Let at least the next `count` commits go alone."""
+        self._pause = max(self._pause, count)
+
+    def close(self) -> None:
+        """Start no more groups, because a task that is cancelled before its first step would never release them."""
+        self.pause(math.inf)
 
     async def commit(
         self, backend: TxnBackend, options: TxnOptions, region: Any, key: Hashable, member: Member
@@ -184,13 +221,16 @@ class SharedCommits:
 
         However this call ends, `member.group` then has the outcome. If it is None, the member may commit alone.
         """
+        if self._pause:
+            self._pause -= 1
+            return
         group = self._open.get(key)
         keys = list(map(mutation_key, member.plan.mutations))
         if group is not None and not group.keys.isdisjoint(keys):
             return
         is_first = group is None or len(group.waiting) == MAX_MEMBERS or group.size >= backend.prewrite_bytes
         if group is None or is_first:
-            group = self._open[key] = Group(backend, options, region)
+            group = self._open[key] = Group(self, backend, options, region)
         group.keys.update(keys)
         group.size += member.plan.size
         turn = group.waiting[member] = backend.rt.create_future()
