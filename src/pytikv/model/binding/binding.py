@@ -51,17 +51,28 @@ def bound(
     unstored_indexes: Collection[str] = (),
     *,
     has_unbuilt_index: bool = False,
+    own: StoredSchema | None = None,
 ) -> BoundRows[Any]:
     """Bind a declared table to `schema`, and return its `Rows`. Raises SchemaError if the class is incompatible.
 
     `unstored_indexes` are declared with a function or a property, and the schema lacks them. They are never ready.
+    `own` is the table's `declared_schema` without any such index, if the caller has already derived it.
     """
     declared = relations.rows
-    own, view = _compared(declared, options, schema, unstored_indexes)
+    own, view = _compared(declared, options, schema, unstored_indexes, own)
     for rule in waiting_rules(own, schema):
         logger.warning("table %r: %s has no effect until pytikv schema finish", schema.name, rule)
+    # Only a class on the allowlists is known to have had all its hints resolved when the table was declared.
+    body = None if declared.records.runs_code else declared.codec.body
     rows = BoundRows(
-        declared.records, own, schema, view, declared.bindings, options["ids"], has_unbuilt_index=has_unbuilt_index
+        declared.records,
+        own,
+        schema,
+        view,
+        declared.bindings,
+        options["ids"],
+        body=body,
+        has_unbuilt_index=has_unbuilt_index,
     )
     rows.catalog.ignored = declared.catalog.ignored
     rows.catalog.contradiction = _contradiction(own, schema, view)
@@ -72,7 +83,11 @@ def bound(
 
 
 def _compared(
-    declared: Rows[Any], options: Mapping[str, Any], schema: StoredSchema, unstored_indexes: Collection[str]
+    declared: Rows[Any],
+    options: Mapping[str, Any],
+    schema: StoredSchema,
+    unstored_indexes: Collection[str],
+    own: StoredSchema | None,
 ) -> tuple[StoredSchema, Fit]:
     """Return the schema that the table declares, and its fit to the stored `schema`.
 
@@ -85,8 +100,9 @@ def _compared(
         name: name for name, one in table.indexes.items() if one.runs_code(records.fields) and name in schema.indexes
     }
     coded |= {name: f"~{name}" for name in unstored_indexes}
-    others = {name: index for name, index in table.indexes.items() if name not in coded}
-    own = declared_schema(dataclasses.replace(table, indexes=others), records, options)
+    if own is None:
+        others = {name: index for name, index in table.indexes.items() if name not in coded}
+        own = declared_schema(dataclasses.replace(table, indexes=others), records, options)
     own = with_stored_constants(own, schema)
     view = fit(own, schema)
     indexes = {name: own.indexes.get(name, index) for name, index in table.indexes.items()}
@@ -100,13 +116,12 @@ def _contradiction(declared: StoredSchema, stored: StoredSchema, view: Fit) -> C
     """
     if any(record.omitted for record in records_within([view.record])):
         return None
-    own = in_names_of(declared.replace(indexes={}), stored)
-    if stored.expires and not own.expires:
+    if stored.expires and not declared.expires:
         return Contradiction(f"is stored with expires={stored.expires!r}, but is declared without it")
-    if own.compress and not stored.compress:
+    if declared.compress and not stored.compress:
         return Contradiction("is stored without compression, but is declared with compress=True")
     for ref in stored.refs:
-        if ref.on_delete != RESTRICT and ref not in own.refs:
+        if ref.on_delete != RESTRICT and ref not in in_names_of(declared.replace(indexes={}), stored).refs:
             rule = f"a reference of {', '.join(ref.fields)} to {ref.parent!r} with on_delete={ref.on_delete!r}"
             return Contradiction(f"is stored with {rule}, but is declared without it", is_reference=True)
     return None

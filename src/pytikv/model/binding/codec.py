@@ -8,7 +8,7 @@ import enum
 import typing
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -44,18 +44,20 @@ _Names = tuple[str, ...]
 class TranslatedBody[R](Body[R]):
     """Encodes and decodes the records of a class under the schema's stored names.
 
-    The methods ignore their argument `renamed`, because the schema has the former names of the fields.
+    `own` is the class's untranslated `Body`. The methods ignore their argument `renamed`, because the schema has the
+    former names of the fields.
     """
 
-    def __init__(self, records: Records[R], schema: StoredSchema, fit: Fit) -> None:
+    def __init__(self, records: Records[R], schema: StoredSchema, fit: Fit, own: Body[R]) -> None:
         self.library: Any = msgspec.json if schema.codec == "json" else msgspec.msgpack
         self.split: Callable[[bytes], Members] = self.library.Decoder(dict[str, msgspec.Raw]).decode
         self.join: Callable[[Members], bytes] = self.library.Encoder().encode
         shows_unknown = records.runs_code or may_have_extras(records.cls)
-        context = Context(self.library, shows_unknown, open_records(records, fit), {}, constant_fields(records))
+        self._defaults = defaults = _defaults_of(records)
+        context = Context(self.library, shows_unknown, open_records(records, fit), {}, defaults.constant)
         self._as_extras = set(shown_as_extras(records, fit))
         self._translation = RecordTranslation(fit.record, context, self._as_extras)
-        self._own = body_of(records, schema.codec)
+        self._own = own
         self._records = records
         self._tag = dict(schema.tag)
         self._older = older_names(schema.record)
@@ -64,8 +66,8 @@ class TranslatedBody[R](Body[R]):
         self._group_of |= {old: self._group_of[name] for old, name in self._older.items()}
         self._groups = [None, *groups_in_use(fit, schema)]
         self.has_groups = len(self._groups) > 1
-        self.translates_reads = translates_reads(records, [fit.record])
-        self.translates_writes = translates_writes(records, [fit.record]) or tag_of(records.cls) != self._tag
+        self.translates_reads = translates_reads(records, defaults, [fit.record])
+        self.translates_writes = translates_writes(records, defaults, [fit.record]) or tag_of(records.cls) != self._tag
         self.typed, self.encode_whole = self._own.typed, self._own.encode_whole
         self._shown_quickly: Callable[[bytes], bytes] = self._shown_slowly
         self.written: Callable[[bytes], bytes] = self._written_slowly
@@ -78,18 +80,19 @@ class TranslatedBody[R](Body[R]):
             self._prepare_writes(fit)
 
     def _prepare_reads(self, fit: Fit) -> None:
-        records, own = self._records, self._own
+        records, defaults, own = self._records, self._defaults, self._own
         self.typed = self._typed
-        is_deep = translates_nested_reads(records, fit)
+        is_deep = translates_nested_reads(records, defaults, fit)
         with contextlib.suppress(NoFastPathError):
             self._shown_quickly = self._translation.quick_shown(() if is_deep else None).function(self._shown_slowly)
             # The fast path never has to choose among the records of a union.
-            self.reads_back_directly = encodes_all_fields(records, fit.record) and own.encode_whole is not None
+            is_complete = encodes_all_fields(records, defaults, fit.record)
+            self.reads_back_directly = is_complete and own.encode_whole is not None
 
     def _prepare_writes(self, fit: Fit) -> None:
         if (encode := self._own.encode_whole) is not None:
             self.encode_whole = lambda record: self.written(encode(record))
-        is_deep = translates_writes(self._records, nested_in(fit))
+        is_deep = translates_writes(self._records, self._defaults, nested_in(fit))
         with contextlib.suppress(NoFastPathError):
             renaming = self._translation.quick_written(() if is_deep else None)
             tagged = renaming._replace(added={**self._tag, **renaming.added}, ignored=self._tag.keys())
@@ -228,10 +231,13 @@ class TranslatedBody[R](Body[R]):
 
 
 class BoundCodec[R](RowCodec[R]):
-    """The JSON or MessagePack codec of one class under one stored schema."""
+    """The JSON or MessagePack codec of one class under one stored schema.
 
-    def __init__(self, records: Records[R], schema: StoredSchema, fit: Fit) -> None:
-        self.translated = body = TranslatedBody(records, schema, fit)
+    `own` is the class's untranslated `Body`, if the caller already has one.
+    """
+
+    def __init__(self, records: Records[R], schema: StoredSchema, fit: Fit, own: Body[R] | None = None) -> None:
+        self.translated = body = TranslatedBody(records, schema, fit, own or body_of(records, schema.codec))
         is_plain = schema.keys == "text"
         super().__init__(
             records, schema.codec, version=schema.version, compress=schema.compress, plain=is_plain, body=body
@@ -281,20 +287,31 @@ def _has_other_name(field: FieldFit) -> bool:
     return field.declared.stored_name != field.stored.stored_name or bool(field.stored.older_stored_names)
 
 
-def _class_fields(records: Records[Any]) -> list[ClassField]:
-    return [one for view in filter(None, map(view_of, reachable(records.cls))) for one in view.fields]
+class _Defaults(NamedTuple):
+    """The defaults of a class and its nested records. Each set has field names, of whichever record."""
+
+    constant: set[str]
+    """The fields that have a correctly typed constant default in every record that has them."""
+    untyped: set[str]
+    """The fields whose constant default has the wrong type in some record."""
+    not_none: set[str]
+    """The fields that do not have the default None in some record."""
+    are_omitted: bool
+    """Whether some record is encoded without the fields that have their default."""
 
 
-def constant_fields(records: Records[Any]) -> set[str]:
-    """Return the field names that have a correctly typed constant default in every record that has them."""
-    fields = _class_fields(records)
-    return {one.name for one in fields} - {one.name for one in fields if not one.constant} - _untyped_fields(records)
-
-
-def _untyped_fields(records: Records[Any]) -> set[str]:
-    settings = [settings_of(typing.get_origin(arm) or arm) or {} for arm in reachable(records.cls)]
+def _defaults_of(records: Records[Any]) -> _Defaults:
+    arms = list(reachable(records.cls))
+    fields = [one for view in filter(None, map(view_of, arms)) for one in view.fields]
+    settings = [settings_of(typing.get_origin(arm) or arm) or {} for arm in arms]
     reads_enum_values = any(one.get("use_enum_values") for one in settings)
-    return {one.name for one in _class_fields(records) if _is_untyped(one, reads_enum_values)}
+    untyped = {one.name for one in fields if _is_untyped(one, reads_enum_values)}
+    return _Defaults(
+        constant={one.name for one in fields} - {one.name for one in fields if not one.constant} - untyped,
+        untyped=untyped,
+        not_none={one.name for one in fields if not one.constant or one.constant[0] is not None},
+        are_omitted=any(library_of(cls).omits_defaults(cls) for cls in map(class_of, arms)),
+    )
 
 
 def _is_untyped(field: ClassField, reads_enum_values: bool) -> bool:
@@ -321,47 +338,46 @@ def _hides_fields(fits: Iterable[RecordFit]) -> bool:
     return any(record.omitted or record.stored.dropped for record in records_within(fits))
 
 
-def _with_other_missing(records: Records[Any], fits: Iterable[RecordFit]) -> Iterator[Field]:
+def _with_other_missing(defaults: _Defaults, fits: Iterable[RecordFit]) -> Iterator[Field]:
     """Yield the fields whose default in the class may differ from their stored default."""
-    # A schema gives the stored default None to each nullable field that has no constant of its type.
-    not_none = {one.name for one in _class_fields(records) if not one.constant or one.constant[0] is not None}
-    untyped = _untyped_fields(records)
     for own, stored, _ in _fields_within(fits):
-        doubted = not_none if stored.missing == (None,) else untyped
+        # A schema gives the stored default None to each nullable field that has no constant of its type.
+        doubted = defaults.not_none if stored.missing == (None,) else defaults.untyped
         if stored.missing and (stored.missing != own.missing or own.name in doubted):
             yield own
 
 
-def translates_reads(records: Records[Any], fits: Sequence[RecordFit]) -> bool:
+def translates_reads(records: Records[Any], defaults: _Defaults, fits: Sequence[RecordFit]) -> bool:
     """Return True if bodies must be translated before the class decodes them, or it could read wrong values."""
     if (records.runs_code or may_have_extras(records.cls)) and _hides_fields(fits):
         return True
     if any(field.lacks_records or _has_other_name(field) for field in _fields_within(fits)):
         return True
-    return any(_with_other_missing(records, fits))
+    return any(_with_other_missing(defaults, fits))
 
 
-def translates_nested_reads(records: Records[Any], fit: Fit) -> bool:
+def translates_nested_reads(records: Records[Any], defaults: _Defaults, fit: Fit) -> bool:
     """Return True if the records nested in the class's fields must be translated before it decodes them."""
-    return any(field.lacks_records for field in fit.record.fields) or translates_reads(records, nested_in(fit))
+    if any(field.lacks_records for field in fit.record.fields):
+        return True
+    return translates_reads(records, defaults, nested_in(fit))
 
 
-def translates_writes(records: Records[Any], fits: Sequence[RecordFit]) -> bool:
+def translates_writes(records: Records[Any], defaults: _Defaults, fits: Sequence[RecordFit]) -> bool:
     """Return True if the bodies that the class encodes must be translated before they are stored."""
     if may_have_extras(records.cls) and _hides_fields(fits):
         return True
-    return any(map(_has_other_name, _fields_within(fits))) or _adds_members(records, fits)
+    return any(map(_has_other_name, _fields_within(fits))) or _adds_members(defaults, fits)
 
 
-def _adds_members(records: Records[Any], fits: Sequence[RecordFit]) -> bool:
+def _adds_members(defaults: _Defaults, fits: Sequence[RecordFit]) -> bool:
     """Return True if a new row must store members that the class does not encode: fills, or omitted defaults."""
-    omits_defaults = any(library_of(cls).omits_defaults(cls) for cls in map(class_of, reachable(records.cls)))
-    return any(omits_defaults or any(one.fill for one in record.omitted) for record in records_within(fits))
+    return any(defaults.are_omitted or any(one.fill for one in record.omitted) for record in records_within(fits))
 
 
-def encodes_all_fields(records: Records[Any], fit: RecordFit) -> bool:
+def encodes_all_fields(records: Records[Any], defaults: _Defaults, fit: RecordFit) -> bool:
     """Return True if the class encodes exactly its fields, and a stored body differs from that only in names."""
-    if may_have_extras(records.cls) or _adds_members(records, [fit]):
+    if may_have_extras(records.cls) or _adds_members(defaults, [fit]):
         return False
     return not any(one.declared.may_be_absent for one in _fields_within([fit]))
 

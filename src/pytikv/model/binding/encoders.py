@@ -13,6 +13,7 @@ from pytikv.model.binding.constraints import Constraints
 from pytikv.model.binding.messages import MessageCodec
 from pytikv.model.binding.structs import struct_of
 from pytikv.model.errors import RowError
+from pytikv.model.records.bodies import Body
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.rows.new_rows import MAX_KEY, Encoder, NewRow
@@ -29,9 +30,11 @@ def indexed_fields(schema: StoredSchema) -> set[str]:
     return {field for index in schema.indexes.values() for field in index.read_fields}
 
 
-def codec_of[R](records: Records[R], schema: StoredSchema, view: Fit) -> BoundCodec[R] | MessageCodec[R]:
-    """Return the codec of a class under a schema."""
-    return MessageCodec(records, schema) if schema.codec == "protobuf" else BoundCodec(records, schema, view)
+def codec_of[R](
+    records: Records[R], schema: StoredSchema, view: Fit, body: Body[R] | None = None
+) -> BoundCodec[R] | MessageCodec[R]:
+    """Return the codec of a class under a schema. `body` is the class's own, if the caller already has it."""
+    return MessageCodec(records, schema) if schema.codec == "protobuf" else BoundCodec(records, schema, view, body)
 
 
 def layout_of(

@@ -27,6 +27,7 @@ from pytikv.model.binding.messages import MessageCodec, group_check, message_hoo
 from pytikv.model.binding.validators import ValidatorCheck
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.queries.language.rules import divergent_index_error
+from pytikv.model.records.bodies import Body
 from pytikv.model.records.classes import Records
 from pytikv.model.rows.bindings import Bindings
 from pytikv.model.rows.by_key import Rows
@@ -66,6 +67,7 @@ class BoundRows[R](Rows[R]):
         fit: The pairing of the class's fields and indexes with those of `schema`.
         bindings: The table's bindings, which supply other `Rows` when the schema has changed.
         ids: The sequence that the class declares.
+        body: The class's untranslated `Body`, if the caller already has one.
         keeps_updated: Whether updates leave the `updated` field unchanged.
         has_unbuilt_index: Whether the schema has an index that writers do not maintain yet.
     """
@@ -81,13 +83,14 @@ class BoundRows[R](Rows[R]):
         bindings: Bindings[Rows[R]],
         ids: object = None,
         *,
+        body: Body[R] | None = None,
         keeps_updated: bool = False,
         has_unbuilt_index: bool = False,
     ) -> None:
         self.stored_schema = schema
         self.schema_in_store = schema
         """The schema in the database. `stored_schema` may also have fields and indexes that no write has stored yet."""
-        self.bound_codec = codec = codec_of(records, schema, fit)
+        self.bound_codec = codec = codec_of(records, schema, fit, body)
         encoder = encoder_of(records, codec, schema, fit, has_unbuilt_index=has_unbuilt_index)
         encoder.declared_indexes = {name: own for own, name in fit.indexes.items()}
         layout = encoder.layout
@@ -129,6 +132,8 @@ class BoundRows[R](Rows[R]):
         unproven = self._unproven_fields(fit)
         if unproven or schema.checks:
             yield Validation(Constraints(schema, unproven, advice=". A wider type needs a migration"))
+        if not declared.checks:
+            return
         for name, check in in_names_of(declared.replace(indexes={}), schema).checks.items():
             if check not in schema.checks.values():
                 yield DeclaredCheck(RowChecks(schema.name, {name: declared.checks[name]}, records.get))

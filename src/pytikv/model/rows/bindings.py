@@ -222,10 +222,14 @@ class Bindings[T: _Rows]:
 
     def to(self, digest: str, schema: StoredSchema | None) -> T:
         """Return the cached `Rows` for `digest`, or bind the class to `schema`. Raises SchemaError."""
+        self.has_schemas |= schema is not None
+        return self.cached(digest, lambda: self._bind(schema))
+
+    def cached(self, digest: str, bind: Callable[[], T]) -> T:
+        """Return the cached `Rows` for `digest`, or else call `bind` and cache its result."""
         if (rows := self._by_digest.get(digest)) is not None:
             return rows
-        self.has_schemas |= schema is not None
-        return self._kept(digest, self._bind(schema))
+        return self._kept(digest, bind())
 
     def _kept(self, key: str, rows: T) -> T:
         # Another thread may be reading the dict, so it is replaced.

@@ -112,3 +112,23 @@ def test_the_next_write_adds_the_default_of_a_key_that_the_schema_lacks(db):
     assert len(pages.check(db).problems) == 1
     pages.put(db, Page(2))
     assert pages.check(db).problems == []
+
+
+def test_a_nested_model_may_be_completed_after_the_table_is_declared(db):
+    class Inner(pydantic.BaseModel):
+        later: Later
+
+    class Row(pydantic.BaseModel):
+        id: int
+        inner: Inner
+
+    one = Table("t", Row, key="id")
+
+    class Later(pydantic.BaseModel):
+        counts: dict[int, str]
+
+    Inner.model_rebuild()
+    Row.model_rebuild()
+    one.put(db, Row(id=1, inner=Inner(later=Later(counts={100: "a", 20: "b"}))))
+    # Only a decoder that knows `Later` sorts its keys as numbers.
+    assert list(one.get(db, 1).inner.later.counts) == [20, 100]

@@ -87,6 +87,15 @@ def test_a_new_program_reads_the_schema_with_the_catalog_row():
     with_programs(2, work)
 
 
+def test_a_new_table_stores_its_schema_without_a_trial_on_a_snapshot():
+    async def work(rt, db):
+        await db.put(b"opens", b"the connection")
+        one = table(name=TEXT, options={"unique": ["name"]})
+        assert await trips_of(rt, one.put(db, one.cls(1, "a"))) <= 21
+
+    with_programs(1, work)
+
+
 def test_a_new_table_waits_for_no_lease():
     async def work(rt, db):
         one, began = table(name=TEXT, options={"unique": ["name"]}), rt.now()

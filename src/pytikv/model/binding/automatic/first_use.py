@@ -2,6 +2,7 @@
 
 import contextlib
 import dataclasses
+import functools
 import itertools
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final
@@ -32,7 +33,6 @@ from pytikv.model.schema.definition.declared import declared_schema, inexpressib
 from pytikv.model.schema.definition.evolution import check_schema
 from pytikv.model.schema.definition.fit import MIGRATE, fit
 from pytikv.model.schema.definition.schema import StoredSchema
-from pytikv.model.schema.definition.stored_form import digest_of
 from pytikv.observe.redaction import free_of_values
 
 _AS_STORED: Final = "Declare the table as it is stored"
@@ -69,9 +69,10 @@ class FirstUse:
         schema = self._extended(stored, own, row)
         if schema == stored and not self._inexpressible():
             if stored.indexes.keys() & row.missing():
-                return bound(self._relations, options, stored, has_unbuilt_index=True)
-            return self._rows.bindings.to(digest_of(stored), stored)
-        rows = bound(self._relations, options, schema, unstored_indexes=coded)
+                return bound(self._relations, options, stored, has_unbuilt_index=True, own=own)
+            bind = functools.partial(bound, self._relations, options, stored, own=own)
+            return self._rows.bindings.cached(row.schema, bind)
+        rows = bound(self._relations, options, schema, unstored_indexes=coded, own=own)
         rows.await_schema(stored)
         return rows
 
@@ -86,6 +87,9 @@ class FirstUse:
     def _extended(self, stored: StoredSchema, own: StoredSchema, row: CatalogRow) -> StoredSchema:
         # The text keys of these indexes belong to the table of which this one is a copy.
         self._declaration.refuse_foreign(row)
+        # Usually this very class has stored the schema.
+        if own == stored and not row.foreign:
+            return stored
         stored = stored.replace(indexes={name: one for name, one in stored.indexes.items() if name not in row.foreign})
         stored = additions.with_key_defaults(stored, own)
         own = with_stored_constants(own, stored)
@@ -121,6 +125,8 @@ class FirstUse:
         with contextlib.suppress(_SchemaRace):
             if value is None:
                 wiped = Leases.of(backend, self._place.catalog_key).wiped_row()
+                if wiped is None and await self._store_if_new(backend):
+                    return
                 await self._store_first(
                     backend, snapshot, wiped or await rebuilt_row(snapshot, self._declaration) or row
                 )
@@ -138,6 +144,22 @@ class FirstUse:
         if not row.schema:
             await self._first_schema(reader, row)
 
+    async def _store_if_new(self, backend: TxnBackend) -> bool:
+        """Store the schema of a new table without foreign keys, which takes only one transaction.
+
+        Return False, having written nothing, if the table needs `_store_first` instead.
+        """
+        if self._relations.outgoing:
+            return False
+        try:
+            await _SameSchemaTransitions(self._declaration, backend, "").change(
+                functools.partial(self._write_first, must_be_new=True)
+            )
+        except _NotNew, SchemaError:
+            # `_store_first` makes its checks in the order that gives the most helpful refusal.
+            return False
+        return True
+
     async def _store_first(self, backend: TxnBackend, snapshot: Reader, row: CatalogRow) -> None:
         # A refused class must leave no trace, so it is tried before the steps that prepare the catalog row.
         is_new = (await self._first_schema(snapshot, row))[1] is None
@@ -151,11 +173,13 @@ class FirstUse:
             await transitions.add_groups()
         await transitions.change(self._write_first)
 
-    async def _write_first(self, txn: AsyncTransaction, row: CatalogRow) -> None:
+    async def _write_first(self, txn: AsyncTransaction, row: CatalogRow, *, must_be_new: bool = False) -> None:
         schema, past = await self._first_schema(txn, row)
         if past is None:
             await claim_index_keys(txn, self._declaration.schema, self._declaration.forms.keys() - row.indexes.keys())
             _start_anew(row, self._declaration)
+        elif must_be_new:
+            raise _NotNew
         else:
             row.new_fields = legacy.added_names(schema, past)
         _note_groups(row, self._declaration)
@@ -268,6 +292,10 @@ def _note_groups(row: CatalogRow, declaration: Declaration) -> None:
     """
     if unsettled := groups.unsettled(row.rows, declaration.groups):
         row.rows = groups.settled(groups.announced(row.rows, declaration.groups), unsettled)
+
+
+class _NotNew(Exception):
+    """The table has rows or metadata already, so its catalog row must be prepared before it gets a schema."""
 
 
 class _SchemaRace(Exception):

@@ -89,7 +89,7 @@ class AllowlistedRecords[R](Records[R]):
     def runs_code(self) -> bool:
         return runs_code(self.view)
 
-    @property
+    @functools.cached_property
     def has_exact_fields(self) -> bool:
         return not self.runs_code and has_plain_defaults(self.view)
 

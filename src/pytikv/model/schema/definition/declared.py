@@ -72,7 +72,7 @@ def inexpressible(table: DeclaredTable, records: Records[Any], options: Mapping[
 def _refusals(table: DeclaredTable, records: Records[Any], options: Mapping[str, Any]) -> Iterator[str]:
     if options["upgrade"]:
         yield "it has upgrade functions: remove upgrade=. If rows still need them, pass them to CreateTable(upgrade=)"
-    for field in sorted(records.encoded_fields & _fields_of_rules(table)):
+    for field in sorted(one for one in records.encoded_fields if one in _fields_of_rules(table)):
         yield (
             f"its key, an index or a check reads {field!r}, whose stored form only a serializer knows: give that "
             "serializer when_used='json', or store a plain copy in another field. If pytikv 0.6 has written the table, "
@@ -97,7 +97,8 @@ def _fields_of_rules(table: DeclaredTable) -> set[str]:
 def _field(field: Field, table: DeclaredTable, options: Mapping[str, Any], cls: Any) -> Field:
     group = next((group for group, names in table.groups.items() if field.name in names), None)
     older = tuple(old for old, new in options["renamed"].items() if new == field.name)
-    field = dataclasses.replace(field, group=group, older_stored_names=older)
+    if group or older:
+        field = dataclasses.replace(field, group=group, older_stored_names=older)
     # A message does not store a key that is zero, and its presence is a part of its type.
     if field.name not in table.key_fields or field.number:
         return field

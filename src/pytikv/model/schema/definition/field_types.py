@@ -34,6 +34,7 @@ TOP: Final = ""
 """The record name that is used for the table's own class."""
 
 _TELLING: Final = ("type", "format", "contentEncoding")
+_SCALARS: Final = {tuple(map(scalar.schema.get, _TELLING)): scalar for scalar in SCALARS}
 
 
 def union(arms: list[Schema]) -> Schema:
@@ -72,8 +73,7 @@ def has_other_tag(stored: Mapping[str, Any], tags: Mapping[str, Any]) -> bool:
 
 def scalar_in(arm: Schema) -> Scalar | None:
     """Return the scalar type of one alternative, or None if it is something else."""
-    telling = {name: arm[name] for name in _TELLING if name in arm}
-    return next((scalar for scalar in SCALARS if scalar.schema == telling), None)
+    return _SCALARS.get(tuple(map(arm.get, _TELLING)))
 
 
 def type_text(schema: Schema) -> str:

@@ -134,6 +134,9 @@ def waiting_rules(declared: StoredSchema, stored: StoredSchema) -> Iterator[str]
 
     They would delete rows that the old release still uses, and a rollback could not bring these back.
     """
+    # Most tables have neither, and need not pay for translating their names.
+    if declared.expires is None and not declared.refs:
+        return
     own = in_names_of(declared.replace(indexes={}), stored)
     if own.expires not in (None, stored.expires):
         yield f"expires={declared.expires!r}"

@@ -54,7 +54,8 @@ def finds_children(index: IndexSchema, fields: tuple[str, ...]) -> bool:
 def same_index(index: IndexSchema, others: Mapping[str, IndexSchema]) -> str:
     """Return the name of the index in `others` that has the same definition as `index`, or ""."""
     # A step adds an index at the end, and an equal one before it may be about to be dropped.
-    names = [name for name, other in others.items() if _entries(other) == _entries(index)]
+    wanted = _entries(index)
+    names = [name for name, other in others.items() if _entries(other) == wanted]
     return names[-1] if names else ""
 
 
