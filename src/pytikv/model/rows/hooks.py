@@ -111,6 +111,7 @@ class Phases:
         """Whether no rule needs the index entries of a row whose update changes no indexed value."""
         self.hooks = used = tuple(hooks)
         self.old_fields = tuple(one.old_field for one in used if one.old_field is not None)
+        # Keep only the methods that a hook overrides, so that a write pays for no call that does nothing.
         self.prepare = [one.prepare for one in used if type(one).prepare is not WriteHook.prepare]
         self.stamp = [one.stamp for one in used if type(one).stamp is not WriteHook.stamp]
         self.keys = [one.keys for one in used if type(one).keys is not WriteHook.keys]
@@ -120,6 +121,7 @@ class Phases:
         self.read_more = [one.read_more for one in used if type(one).read_more is not WriteHook.read_more]
         self.decide = [one.decide for one in used if type(one).decide is not WriteHook.decide]
         self.follow = [one.follow for one in used if type(one).follow is not WriteHook.follow]
+        # If no hook needs stored data, a put can skip its read.
         self.reads = bool(self.old_fields or self.keys or self.examine)
 
     def first_keys(self, write: Write[Any]) -> list[bytes]:

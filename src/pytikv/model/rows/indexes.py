@@ -57,17 +57,22 @@ class Indexes(WriteHook):
         return [entry.key for row in write.rows if row.new for entry in row.new.entries if entry.is_exclusive]
 
     async def read_more(self, write: Write[Any], pending: Pending) -> None:
+        # An update omits the entries of a row if it changes no indexed value, so there is nothing to compare.
         rows = [row for row in write.rows if row.new is None or not row.new.omits_entries]
         if not rows:
             return
+        # Only a row that exists has entries to lose or keep.
         replacing = [row for row in rows if row.old is not None]
         before = await _old_entries(write, pending, replacing) if replacing else {}
+
+        # Collect the unique values that the rows newly claim, unless the first read has already fetched them.
         keys = []
         for row in rows:
             row.compare(before.get(row.row_key, ()))
             for entry in row.claims:
                 if entry.key not in write.seen:
                     keys.append(entry.key)  # noqa: PERF401 (most rows have no claims)
+        # The first read may have included unique entries that the rows own, which the commit need not check.
         if before and write.is_serializable:
             _guard_kept_entries(write, pending)
         if keys:
@@ -76,6 +81,7 @@ class Indexes(WriteHook):
                 keys += [*row.deletes, *(key for key in new.puts if key not in row.kept)]
             await pending.fetch(write, keys)
         # The catalog may be newer than the transaction, which then still sees the entries that a build has deleted.
+        # This comes last, because it needs the stored entries of all claims.
         if write.start_ts < write.write_plan.unique_since:
             await _ignore_stale(write, pending, write.write_plan.ready)
 

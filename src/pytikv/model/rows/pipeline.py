@@ -73,7 +73,10 @@ class WritePipeline:
         return phases
 
     async def run[R](self, txn: AsyncTransaction, write: Write[R], within: Pending | None = None) -> list[NewRow[R]]:
-        """Run `write`, and return its new rows. With `within`, the changes are left for that call to apply."""
+        """Run `write`, and return its new rows.
+
+        `within` is the state of an enclosing write, as in a cascade. That write then applies the changes.
+        """
         if not write.rows and not write.records:
             return []
         pending = within or Pending(txn)
@@ -82,23 +85,29 @@ class WritePipeline:
         # The write continues in the pipeline for the stored schema of the transaction's database; see `bindings`.
         rows = self._bindings.known(txn)
         if rows is None:
+            # The cached view is due for renewal, or there is none yet. A renewal is sent beside the first read.
             await self.renew(write, pending)
         if rows is None or rows.awaits_schema:
             rows = await self.rows_for(txn, write)
+            # If the schema is still not stored, that is because no row would change.
             if rows.awaits_schema:
                 return []
+        # The write was built before its database was known, so it may have the encoder of another schema.
         if rows.writer.encoder is not write.encoder:
             rows.writer.take_over(write)
         pipeline: WritePipeline = rows.writer.pipeline
         catalog, phases = pipeline._catalog, pipeline.phases
 
         replaces = write.kind in (PUT, INSERT)
+        # An update or delete reads rows before it has a write plan, so first check that the class can read them.
         if not replaces and not catalog.may_read(txn):
             await catalog.require_table(txn)
 
+        # Collect the rows. A put or insert has either records, or rows that a batch has already encoded.
         if write.records:
             for record in write.records:
                 write.encoder.records.refuse_subclass(record)
+            # `renew` may have encoded the records, to predict the first read.
             if not write.rows:
                 await _encode(write, phases, pending)
         elif not replaces:
@@ -107,32 +116,40 @@ class WritePipeline:
         if not write.rows:
             return []
 
+        # So far, the phases were those of the last write. From here on, they are those of this transaction's plan.
         write.write_plan = catalog.known_write_plan(txn) or await catalog.write_plan(txn)
         expected, phases = phases, pipeline._phases_for(write.write_plan)
+        # The earlier plan may have let `_read` omit unchanged index entries, which this plan may need.
         if phases is not expected and write.kind == UPDATE:
             _add_omitted_entries(write)
         write.prefetch_hooks = phases.keys_ahead
         if replaces:
+            # A put or insert reads only now, because the plan decides which keys it needs.
             if not write.records:
                 _decode_records(write, phases.hooks)
             # The read must have the unique entries of all indexes, declared or not.
             if write.write_plan.layout is not write.encoder.layout:
                 follow_write_plan(write)
+            # A put reads only if a hook or its caller needs the old rows. An insert must know that there are none.
             if phases.reads or write.kind == INSERT or write.options.reads_groups:
                 await pipeline._read(write, phases, pending)
 
+        # The hooks first make the new rows final. Only then do they know what else they must read to decide.
         try:
             new_rows = revise(write, phases.revise)
             for read_more in phases.read_more:
                 await read_more(write, pending)
             pending.writes |= decide(write, phases.decide)
         except (RowExists, UniqueViolation) as error:
+            # If the other row is newer than the transaction, a retry would see it, and might act differently.
             error.retryable = await _is_newer(txn, write, error)
             raise
+        # Cascades come after the decision, so that they see this write's changes in `pending`.
         pending.decided.append(write)
         for follow in phases.follow:
             await follow(write, pending)
 
+        # Only the outermost write applies the changes, so that a refusal in a cascade leaves none of them.
         if within is None:
             await pending.apply()
         return new_rows
@@ -222,6 +239,7 @@ class WritePipeline:
         """Read the old rows and the hooks' keys in one request. For an update, also compute the new rows."""
         keys = _first_keys(pending.txn, write, phases)
         if write.options.may_assume_new and await _may_skip_read(pending.txn, write, keys):
+            # The commit will check that the keys are free, which saves this request.
             write.is_assumed_new = True
             pending.assume_missing(write, keys)
         else:
@@ -230,17 +248,22 @@ class WritePipeline:
             await pending.fetch(write, keys)
             write.find_old_rows()
         replaces = write.kind in (PUT, INSERT)
+        # This comes before the rows are selected, because it marks those that are expired.
         for examine in phases.examine:
             await examine(write, pending)
 
         stored = write.encoder.stored
         if not replaces:
+            # An update or delete skips missing rows, and those that `if_expired` excludes.
             write.rows = [row for row in write.rows if row.old and write.options.if_expired in (None, row.is_expired)]
         elif phases.old_fields and write.encoder.schema.groups:
+            # A hook needs a field of the replaced rows. Where the main value cannot supply it, read the groups too.
             partial = [row for row in write.rows if row.old and stored.needs_groups(row.old, phases.old_fields)]
             await pending.fetch(write, [place for row in partial for place in stored.places(row.encoded_key)])
             write.find_old_rows()
         if write.kind == UPDATE:
+            # Unchanged entries may be omitted only if the plan has just the declared indexes, computed from the
+            # records. A pessimistic transaction always needs them; see `Pending.apply`.
             is_declared = phases.write_plan.layout is write.encoder.layout and write.encoder.is_direct
             may_omit_entries = phases.may_omit_entries and is_declared and not write.is_pessimistic
             apply_updates(write, write_limit_bytes(pending.txn), may_omit_entries)

@@ -110,21 +110,25 @@ class FieldChanges:
             if new_name := self._answers.renames.pop(self._full_name(*path, name), told.get(name)):
                 self._rename(declared, (*path, name), str(new_name).rpartition(".")[2])
 
+        # The renames have changed the schema. Only now is a stored field without a declared match really gone.
         stored = self._stored(path)
         matches = {one.name: field_for(one, stored) for one in declared.fields.values()}
         for field in stored.fields.values():
             if field in matches.values():
                 continue
             full_name = self._full_name(*path, field.name)
+            # The class still has this protobuf field's name, so it is the number that has changed.
             if field.number and field.name in declared.fields:
                 self._refuse_number(declared.fields[field.name], stored, path)
+            # A drop looks the same as a rename, so the user must confirm it. Offer the new fields as possible new
+            # names; in protobuf, only one with the same number.
             if not self._answers.drops.pop(full_name, False):
                 unmatched = [declared.fields[name] for name, match in matches.items() if match is None]
                 candidates = [one.name for one in unmatched if one.number == field.number]
                 self._answers.questions.append(FieldGone.at(full_name, candidates))
                 self._may_be_renamed.update((*path, name) for name in candidates)
                 if candidates:
-                    # The answer decides whether the field needs a value.
+                    # If it is a rename, there is no drop, so do not yet ask for the value that a drop may need.
                     continue
             self._drop(field, (*path, field.name))
 
@@ -299,8 +303,10 @@ class FieldChanges:
     def _alter(self, field: Field, own: Field, new: Type, path: Path) -> None:
         may_be_absent = own.may_be_absent and not field.missing
         table, name, old = self.schema.name, ".".join(path), outline(field.type)
+        # A change can do both, as when an enum gains one value and loses another.
         widens = not includes(old, new) or (may_be_absent and not field.may_be_absent)
         narrows = not includes(new, old) or (field.may_be_absent and not may_be_absent and len(path) > 1)
+        # Widening comes first, so that the rows can be converted before the narrower type is enforced.
         if widens:
             # If it also narrows, a Backfill can stand between the two steps.
             wide = joined(old, new) if narrows else new
@@ -318,6 +324,7 @@ class FieldChanges:
             note = f"Was {type_text(old)}. {_NARROWED}"
             self._narrow(AlterField(table, name, new, may_be_absent=may_be_absent), note)
         elif not widens and not is_same(old, new):
+            # The same values are allowed as before, and only names in the type have changed.
             note = f"Was {type_text(old)}. {_RENAMED_MEMBERS}"
             self._draft.add(Stage.LOOSEN, AlterField(table, name, new, may_be_absent=may_be_absent), note)
 

@@ -232,9 +232,11 @@ def _dropped(state: State, place: TableLocation) -> State:
 def announced(folder: Folder, state: State) -> State:
     """Return the state in which each table's schema lists the changes that still wait for `finish`.
 
-    This lets the new release declare them already. It also opens the tables of a new database for use, once all their
-    steps are done.
+    The new release may then declare these changes already. In a new database, this function also opens each table whose
+    steps are all done.
     """
+    # Collect the candidates for each table: the `after` steps of migrations that are in force in any table, and the
+    # steps that are announced already.
     applied = max((_files_in_force(folder, record) for record in state.records.values()), default=0)
     waiting_keys = {key for record in state.records.values() for key in record.waiting}
     pending = defaultdict[TableLocation, list[Task]](list)
@@ -242,11 +244,14 @@ def announced(folder: Folder, state: State) -> State:
         if task.is_after and (task.file < applied or task.key in waiting_keys) and _is_announced(folder, state, task):
             for place in task.places:
                 pending[place].append(task)
+
     for place, record in state.records.items():
+        # A table of a new database stays closed until it has finished the initial migrations of this folder.
         if record.is_closed and record.position.finished >= min(state.folder.initial, len(folder.names)):
             state = state.with_record(place, is_closed=False)
         if is_ahead(folder, record.position):
-            # The schema also announces steps that this folder does not know.
+            # The schema also announces steps of a later release, which this folder does not know and would erase. So
+            # leave the schema alone, and only forget the steps that have ended.
             waiting = {key: text for key, text in record.waiting.items() if not record.has_passed(key)}
             state = state.with_record(place, waiting=waiting)
             continue
@@ -254,9 +259,12 @@ def announced(folder: Folder, state: State) -> State:
         in_force = _files_in_force(folder, record)
         due = [task for task in pending[place] if task.file < in_force or task.key in record.waiting]
         steps = {task.key: task.step for task in due if task.step is not None}
+        # A step that stops waiting without being done was corrected or cancelled. Note its migration, so that the
+        # `finish` of a later one can remove the announcement.
         for key in record.waiting:
             if key not in steps and key not in record.done:
                 state = state.with_record(place, withdrawn=file_of(key))
+        # Rewrite the schema only if the steps differ, because each change costs a wait for the schema leases.
         if steps.keys() != record.waiting.keys():
             # The running release may declare a rule whose step was corrected or cancelled, so that stays admitted.
             admitted = dataclasses.replace(state.schemas[place].announced, ending_refs=())

@@ -71,26 +71,35 @@ class Optimizer[R]:
     def plan(self, query: Query, left_out: frozenset[str] = _NOTHING, *, may_be_probed: bool = False) -> QueryPlan:
         """Return the fixed plan, with `choices` set if another candidate may be cheaper. Raises RowError.
 
-        `left_out` are indexes to avoid. `may_be_probed` says that `query` is a subquery which its outer query may probe
-        instead, so that a full scan of a partial index deserves no warning.
+        `left_out` are indexes to avoid. `may_be_probed` says that `query` is a subquery that its outer query may probe.
+        It then gets no warning about a full scan of a partial index, because that scan may never run.
         """
         # Candidates are combined by ascending ranks, so a reversed query has only one plan. So has a correlated query.
         if query.correlated or query.reverse:
             return self._planner.plan(query)
         if query.follows_path:
-            # Without a fixed plan, a union may still find the rows.
+            # Only the fixed plan gives the stored order that the caller wants. If there is none, a union may still find
+            # the rows.
             with contextlib.suppress(RowError):
                 return self._planner.plan(query)
         if query.named is not None:
+            # The user has chosen the access path, so no other one may race or replace it.
             return self._with_named_index(query)
+
+        # Find the fixed plan. Prepared plans are made with all indexes, so they are of no use if some are left out.
         if left_out or (plan := self._prepared.bound(query)) is None:
             try:
                 plan = self._planner.without_fallback(query, left_out)
             except RowError:
+                # No single access path serves the query, but another candidate may, such as a union. A full scan then
+                # stands in for the fixed plan.
                 plan = self._planner.whole_table(query)
                 if self._tree(query, plan.sort is not None, False, left_out) is None:
+                    # No candidate serves it either. A query that a subquery narrows gets a second try, in which it may
+                    # sort.
                     if query.max_sorted is None and _is_narrowed_by_subquery(plan):
                         return self.plan(query._replace(max_sorted=sys.maxsize), left_out)
+                    # If only the order rules out a union, that error is more helpful than the original one.
                     self._refuse_order_of_terms(query, left_out)
                     raise
                 plan.is_stand_in = True
@@ -98,14 +107,18 @@ class Optimizer[R]:
             if not left_out:
                 self._prepared.keep(query, plan)
 
+        # The functions below are bound to this query's values, so a prepared plan gets new ones each time.
         if plan.has_choices:
             plan.choices = functools.partial(self._tree, query, plan.sort is not None, not plan.is_stand_in)
-            # Other queries need the whole tree, which decides whether they may run and how their rows are sorted.
+            # A simple query can run along one candidate without building the whole tree. The others need that tree,
+            # which decides whether they may run and how their rows are sorted.
             if plan.sort is None and not (plan.is_stand_in or plan.has_subqueries):
                 plan.single_choice = functools.partial(self._tree_along, query)
         if plan.pending is not None:
+            # The ranges are placeholders, so plan again once the subqueries have been read.
             plan.pending = plan.pending._replace(plan_with=functools.partial(self._with_results, query, left_out))
         if plan.index is not None:
+            # Only the catalog knows whether the index is built, so the executor may need the next best plan.
             plan.fallback = functools.partial(self._without, query, left_out, plan.index.name)
             is_whole_index = not plan.path.served and plan.index.condition is not None
             # Warn only about the query as the user wrote it, and not about a variant that planning has derived.

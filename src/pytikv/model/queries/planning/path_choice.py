@@ -165,9 +165,12 @@ class PathChoice[R]:
     # --- errors -------------------------------------------------------------------------------------------------------
 
     def _no_path(self) -> RowError:
+        """Return the error for conditions that no usable path can search, with the most specific advice."""
         schema, error = self._schema, self._records.error
         scan = f"{_SCAN} to read the whole table"
         usable = [field for field, kind in self._shape.kinds if kind != "filter"]
+
+        # First explain an index that would serve the query but may not be used, since the user expects it to work.
         for name, divergent in self._divergent.items():
             index = schema.indexes[name]
             if self._path(index).served or name in self._shape.implied:
@@ -178,8 +181,12 @@ class PathChoice[R]:
                 f"has only a partial index for {' and '.join(usable)}, which lacks rows: "
                 f"{self._way_to_use(partial[0])} if you want only its rows, or {scan}"
             )
+        # No index could search these conditions, so advice to add one would mislead.
         if not usable:
             return error(f"can only filter by these conditions ({_FILTERS}): add another condition, or {scan}")
+
+        # Text keys have two limits of their own. An index that can search the conditions was ruled out because it lacks
+        # rows. One that only begins with the right field cannot search that kind of condition.
         firsts = {schema.key[0].field, *(one.parts[0].field for one in schema.indexes.values())}
         if schema.is_text and any(self._path(one).served for one in schema.indexes.values()):
             return error(f"has text keys, so its indexes lack the rows with None: exclude these rows, or {scan}")
@@ -188,6 +195,8 @@ class PathChoice[R]:
                 f"has text keys, which do not sort like {' and '.join(sorted(firsts.intersection(usable)))}: add "
                 f"conditions that an index can use (equality, startswith), or {scan}"
             )
+
+        # A new index would help. If the field itself cannot be indexed, say what can.
         advice = f"add an index, or {scan}"
         if inner := next(filter(None, map(self._records.term_in_holder, usable)), None):
             advice = f"index {inner!r} and compare that in the query, or {scan}"

@@ -31,35 +31,44 @@ def projection_of[R](rows: Rows[R], plan: QueryPlan, query: Query, *, trusts_ent
 
     `trusts_entries` is False if the reader may see index entries whose rows have changed.
     """
+    # The caller wants whole records.
     if query.fields is None:
         return RECORDS
+
+    # The cheapest case is a count, if each key in the ranges is one row of the result.
     index = plan.index
     wants_nothing = not query.fields and plan.sort is None and not may_drop_rows(rows, plan, query)
     if index is None and wants_nothing:
         return Projection((), keys_only=True)
+    # In an index, that also needs entries that are known to match the records.
     if wants_nothing and trusts_entries and rows.has_exact_fields:
         return _ENTRY_KEYS
 
-    # A validator may change any field, and a function or a property may read any.
+    # Otherwise fields must be decoded: those of the result, and those that the filters and the sort read.
     fields = query.fields
     if plan.filters or plan.sort:
         filtered = [*plan.filtered_fields(), *[part.field for part in plan.sort or ()]]
+        # A name that is no field is a property or a term, which is computed from the record.
         if not rows.records.fields.keys() >= set(filtered):
             return RECORDS
         fields = (*fields, *filtered)
+    # A function may read any field, and a validator may change any.
     if query.where is not None or not _are_exact(rows, plan, fields):
         return RECORDS
+    # A scan of the table has no entry to check, so it needs no further fields.
     if index is None:
         return Projection(_unique(fields))
 
     # Only the record tells which of its entries in an index over elements is the first.
     if plan.has_repeats:
         return RECORDS
+    # The entries can replace the rows if they have all fields, including the one that shows expiry.
     with_expiry = fields if rows.schema.expires is None else (*fields, rows.schema.expires)
     if trusts_entries and plan.facts.held.issuperset(with_expiry):
         return Projection(_unique(with_expiry), from_entries=True, keys_only=wants_nothing)
 
-    # Checking a row against its entry takes the fields of the index, and for a property or condition any field.
+    # The rows must be read, and checked against their entries. For an ordinary index, that takes only its fields. A
+    # partial or computed index, or one over elements, is checked on the whole record.
     if index.where is not None or index.each is not None or rows.layout.is_computed(index):
         return RECORDS
     return Projection(_unique(fields + index.fields))
