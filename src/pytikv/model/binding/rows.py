@@ -247,19 +247,31 @@ class BoundDeclaration(Declaration):
 
     def write_plan(self, row: CatalogRow) -> WritePlan:
         layout, decoder = self._encoder.entry_layout, self._encoder.entry_rows
+        # The schema defines the indexes, and the catalog row says which are maintained and which are complete.
         live = {name: index for name, index in layout.schema.indexes.items() if name in row.live()}
         ready = frozenset(name for name in live if row.indexes[name] == READY)
-        # A migration builds an index before classes declare it. Without one, the class that declares it must wait.
-        declared = set(self._index_names.values()) if row.is_automatic and self._is_own else set[str]()
+
+        # A migration builds an index before classes declare it. In a table without migrations, a class can declare a
+        # unique index that is not built yet. That class must wait before it writes new values there.
+        declared = set[str]()
+        if row.is_automatic and self._is_own:
+            declared.update(self._index_names.values())
         unique = {name: index for name, index in layout.schema.indexes.items() if index.is_unique}
         unchecked = frozenset(declared.intersection(unique).difference(ready, row.foreign))
+
         # pytikv 0.6.0 does not see the schema of a protobuf table, and so may have built an index.
-        stray = (
-            (row.index_states.keys() - self.stored_schema.indexes.keys()) & {*row.live()} if row.is_automatic else ()
-        )
+        # Without its definition, no write can maintain that index.
+        stray = set[str]()
+        if row.is_automatic:
+            stray = (row.index_states.keys() - self.stored_schema.indexes.keys()) & {*row.live()}
+
+        # A write computes the entries of the live indexes, and of the unbuilt unique ones that the class declares. If
+        # these are all of the schema's, the plan shares the encoder's layout, so that no entry is computed twice.
         kept = {name: index for name, index in layout.schema.indexes.items() if name in live or name in unchecked}
         if len(kept) < len(layout.schema.indexes):
             layout = type(layout)(dataclasses.replace(layout.schema, indexes=kept), decoder.records, decoder.codec)
+
+        # Queries may use only the ready indexes that the class declares, and know them by the class's names.
         usable = {own: row.since.get(name, 0) for own, name in self._index_names.items() if name in ready}
         return WritePlan(
             layout=layout,

@@ -218,26 +218,44 @@ class Rows[R]:
 
     async def get(self, txn: Reader, key: Any) -> R | None:
         """Return the record with `key`, or None if the row is missing or expired."""
+        # Find the `Rows` for the database's schema. The code below uses their attributes, because calling their `get`
+        # would cost a twentieth of the whole read.
         bindings = self.bindings
         rows = bindings.known(txn)
-        if rows is None and (last := await bindings.outdated(txn)) is not None:
-            await bindings.renew_beside(txn, read_ahead(txn, last.places(last.encoded_if_valid([key]))))
-        # Calling `get` of the bound rows would cost a twentieth of the whole read.
-        rows = rows or await bindings.on(txn)
-        encoded = rows.layout.encoded(key) if rows._former_keys is None else (await rows._encoded(txn, [key]))[0]
+        if rows is None:
+            if (last := await bindings.outdated(txn)) is not None:
+                # The lease is due. The schema has probably not changed, so prefetch the row beside the renewal.
+                places = last.places(last.encoded_if_valid([key]))
+                await bindings.renew_beside(txn, read_ahead(txn, places))
+            rows = await bindings.on(txn)
+
+        if rows._former_keys is None:  # noqa: SIM108 (the rare case has its reason)
+            encoded = rows.layout.encoded(key)
+        else:
+            # The row may be stored under its former key, which only a read can tell; see `former_keys`.
+            encoded = (await rows._encoded(txn, [key]))[0]
+        # The rest is a shortcut for a row that is one stored value of a declared class.
         if rows.schema.groups or rows._is_reflected:
             return (await rows.load(txn, [encoded]))[0]
+
         row_key = rows.layout.row_key(encoded)
         value = await txn.get(row_key)
+        # If the cached view does not cover this read, ask the catalog, and start over if the schema has changed. This
+        # comes before the test for None, because a class with the wrong key would find no row.
         if not rows.catalog.may_read(txn) and (bound := await rows._readable(txn)) is not rows:
             return await bound.get(txn, key)
         if value is None:
             return None
+
+        # A table with expiry never takes the quick decoder, because an expired row must give None even if it does not
+        # fit the class.
         if rows._expiry is not None:
             record = rows._if_alive(txn, row_key, (value,), rows._expiry, await time_of(txn))
             if is_serializable(txn):
+                # Expiry writes nothing, so the commit could not otherwise notice that the row is gone.
                 await rows._rely_on(txn, (encoded,), (record,), rows._expiry)
             return record
+        # In the usual case, the row has the class's version and no validator must be checked, so decode it directly.
         if value.startswith(rows._head) and rows.catalog.record_checks is None:
             try:
                 return rows.codec.decode_one(value)

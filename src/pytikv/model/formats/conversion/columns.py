@@ -68,15 +68,22 @@ class CellParser:
         self._read = read
         self._read_many = read_many
         self._nulls = nulls
-        self._null: Any = None if type(None) in classes else DEFAULT
         self._field = field
-        self._is_needed = self._null is DEFAULT and field.is_required
+        # A null cell means None if the field allows that, and otherwise the default. Without either, it is an error.
+        is_nullable = type(None) in classes
+        self._null: Any = None if is_nullable else DEFAULT
+        self._is_needed = not is_nullable and field.is_required
+        # Only in a string field can an assumed marker such as NULL have been meant as a value.
         self._note = note if str in classes and nulls is FILE_NULLS else None
+
+        # A field that cannot be None takes some markers as values. Bytes come first, as an exception to the other case.
         if self._is_needed and tuple(classes) == (bytes,) and nulls is FILE_NULLS and not has_own_null:
             # For required bytes, an empty cell means b"". The word NULL is valid base64 too, but still means null.
             self._nulls = nulls - {""}
-        elif self._null is DEFAULT and (str in classes or self._is_needed) and not (has_own_null and classes):
+        elif not is_nullable and (str in classes or self._is_needed) and not (has_own_null and classes):
+            # A string keeps an assumed marker as its text. A required field lets its parser accept or refuse it.
             self._nulls = frozenset()
+
         # Some tools quote every cell, so a quoted null marker still means null if the field cannot hold it as a value.
         takes_texts = str in classes or has_texts(field)
         self._quoted_nulls = {text for text in nulls if not takes_texts and not self._is_value(text)}

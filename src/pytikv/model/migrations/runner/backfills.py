@@ -63,20 +63,26 @@ def _with_fills(type_: Type, value: Any) -> Any:
     The function does not know these fields, but the old release still requires them. They get their `fill` values.
     """
     arms = [arm for arm in arms_of(type_) if is_record(arm) or inner_types(arm)]
-    # A fill could make one record of a union pass for another.
+    # A scalar needs no fill. In a union of several records or containers, a fill could make one pass for another.
     if len(arms) != 1:
         return value
     arm = arms[0]
     if is_record(arm) and isinstance(value, dict):
         fields = Record.of(arm).fields.values()
+        # Only a required field needs its fill. The old release can read a record without the others.
         fills = {one.name: typed(one.type, fill) for one in fields if one.is_required for fill in one.fill}
         inner = {one.name: _with_fills(one.type, value[one.name]) for one in fields if one.name in value}
+        # A value that the function has given takes precedence over a fill.
         return {**fills, **value, **inner}
+    # A container has no fills of its own, but its elements may be records.
     if kind_of(arm) == "dict" and isinstance(value, dict):
         return {key: _with_fills(inner_types(arm)[-1], one) for key, one in value.items()}
     if kind_of(arm) == "list" and isinstance(value, (list, tuple)):
         items = [_with_fills(inner_types(arm)[-1], one) for one in value]
-        return tuple(items) if isinstance(value, tuple) else items
+        if isinstance(value, tuple):
+            return tuple(items)
+        return items
+    # Anything else, such as None, is left for the write to validate.
     return value
 
 

@@ -31,13 +31,21 @@ from pytikv.model.storage.location import TableLocation
 def blockers(folder: Folder, state: State, due: Sequence[Task], opening: Collection[int]) -> Iterator[tuple[Task, int]]:
     """Yield (task, file) for each `after` task in `due` that must finish before the migration `file` is applied.
 
-    `due` has the pending tasks, and `opening` the indexes of the migrations that this `apply` would apply.
+    `due` has the pending tasks. `opening` has the indexes of the migrations that this `apply` would apply.
     """
+    # A task can only block a later migration than its own.
     waiting = [task for task in due if task.is_after and task.file < max(opening, default=0)]
     narrowings = _pending_narrowings(folder, state) if waiting else []
     functions = [task for task in due if task.is_data]
+
+    # First find the dependencies that no schema shows.
     for task in waiting:
-        candidates = due if task.step is None or task.is_data or task.deleted_data else functions
+        if task.step is None or task.is_data or task.deleted_data:  # noqa: SIM108 (each case has its reason)
+            # Any later step may depend on the end of an adoption, on a data migration or on a destructive step.
+            candidates = due
+        else:
+            # Any other step matters here only to later data migrations. The simulation below covers the rest.
+            candidates = functions
         files = [later.file for later in candidates if later.file > task.file and _needs(state, later, task)]
         # A task also stands for the type narrowings that it cancels, because it checks the rows in their place.
         replaced = [one for one in narrowings if folder.canceller_of(one) == task]
@@ -49,8 +57,11 @@ def blockers(folder: Folder, state: State, due: Sequence[Task], opening: Collect
         if task.is_data or task.kind is Kind.END_ADOPTION:
             # An empty migration marks a release that relies on all earlier ones.
             files += [file for file in range(task.file + 1, len(folder.names)) if folder.migrations[file].is_empty]
+        # Only the migrations that this `apply` would apply can be blocked. The first of them is reported.
         if blocked := [file for file in files if file in opening]:
             yield task, min(blocked)
+
+    # All other dependencies show in the schemas, so a simulation of the deployment finds them.
     if waiting:
         yield from _blockers_in_schemas(_schemas_in(state), due, opening)
 

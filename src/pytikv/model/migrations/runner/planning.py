@@ -70,28 +70,41 @@ def _files_to_apply(folder: Folder, state: State, command: Command) -> int:
 def tasks_for(
     folder: Folder, state: State, command: Command, skip: Collection[str], validation: Validation | None
 ) -> list[Task]:
-    """Return the ordered tasks of `command`. `validation` is the result of `validate`, and None gives no tasks.
+    """Return the ordered tasks of `command`. Raises SchemaError if a step is done for only some of its tables.
 
-    The validation must be for `state`, or be from earlier in the same call and have `is_lasting`.
+    `validation` is the result of `validate` for `state`. An earlier result of the same call may be passed instead, if
+    it has `is_lasting`.
     """
+    # The database is ahead of this folder.
     if validation is None:
         return []
+
+    # Find the steps to run, and move those of `after` that `apply` must run itself.
     applies = _files_to_apply(folder, state, command)
     finishes = min(applies, validation.finishes)
-    pending = _rescheduled(
-        pending_tasks(folder, state, applies, _keys_to_skip(folder, state, command, skip)), validation
-    )
-    tasks = with_destructive_steps_last(
-        state, _with_marks_last(state, list(_in_order(folder, state, pending, applies, finishes)))
-    )
+    skipped_keys = _keys_to_skip(folder, state, command, skip)
+    pending = pending_tasks(folder, state, applies, skipped_keys)
+    pending = _rescheduled(pending, validation)
+
+    # Begin with the folder's order. Then move the marks behind the early steps, and each destructive step behind the
+    # data migrations that may still need its data.
+    tasks = list(_in_order(folder, state, pending, applies, finishes))
+    tasks = _with_marks_last(state, tasks)
+    tasks = with_destructive_steps_last(state, tasks)
     for task in tasks:
         _refuse_partial(folder, state, task)
+
+    # The announcements may be out of date even if no step is due, as after an edit of an `after` list.
     if announced(folder, state) != state:
         tasks.insert(0, Task(Kind.ANNOUNCE, applies - 1))
+    # An interrupted step continues only if it is the first task, so this needs the final order. Otherwise it is
+    # withdrawn before anything else runs.
     tasks = [*_withdrawals(folder, state, pending, tasks), *tasks]
     tasks += upkeep_tasks(folder, state, purges=finishes > 0)
     if is_being_created(folder, state) and finishes >= state.folder.initial:
-        return [*(task for task in tasks if task.kind is not Kind.WAIT), Task(Kind.END_CREATION, applies - 1)]
+        # The creation of a database ends with a wait of its own, which replaces the ordinary one.
+        tasks = [task for task in tasks if task.kind is not Kind.WAIT]
+        tasks.append(Task(Kind.END_CREATION, applies - 1))
     return tasks
 
 

@@ -164,23 +164,32 @@ def _is_undone(folder: Folder, state: State, files: Collection[str]) -> bool:
 def conversions(folder: Folder, state: State, place: TableLocation) -> list[Task]:
     """Return the data migrations of the table's unfinished stopped run whose results could become out of date.
 
-    These have converted rows, and no later step repeats or cancels them, or has already dropped their input.
+    That happens if the old release writes a row that is already converted. A data migration is left out if a later step
+    repeats or cancels it. It is also left out once its input is being dropped.
     """
-    run = unfinished_run(folder, state, place) if place in state.records else None
+    # A table that is not created yet, or already dropped, has no run.
+    if place not in state.records:
+        return []
+    run = unfinished_run(folder, state, place)
     if run is None:
         return []
+
+    # Consider only the steps that take effect, up to the run's last migration.
     last = max(file for file, name in enumerate(folder.names) if name in _migrations_of(run))
     skipped = state.records[place].skipped
     tasks = [task for task in folder.tasks if task.file <= last and task.key not in skipped]
     tasks = [task for task in tasks if folder.canceller_of(task) is None]
+
     found = []
     for at, task in enumerate(tasks):
+        # Only a data migration that the run has begun on this table can have converted its rows.
         if not (task.is_data and place in task.places and name_of(task) in run.steps):
             continue
         # A backfill without a job starts over. The function of a `Run` may skip the rows that it has converted.
         if task.job and not has_converted(state, task, place):
             continue
         later = tasks[at + 1 :]
+        # A repetition converts the rows again, including those that were written meanwhile.
         is_repeated = any(one.is_data and place in one.places and _repeats(one, task) for one in later)
         # After these drops the old release cannot run, and the function may have lost its input.
         drops = [one for one in later if one.is_drop and one.place in task.places]

@@ -38,13 +38,17 @@ class StateChanged(Exception):
 
 async def read_state(reader: Reader, folder: Folder) -> State:
     """Return the state of a folder's tables. Raises SchemaError, RestoreUnfinished."""
+    # This check comes first, because the records of half-restored tables could look damaged.
     unfinished, restored = await restore_state(reader, [prefix_range(place.head) for place in folder.places])
     if unfinished:
         raise RestoreUnfinished(f"the tables of these migrations are incomplete, because of {unfinished}: finish that")
+
+    # Read the metadata of all tables in one batch.
     keys = [key for place in folder.places for key in (place.catalog_key, place.schema_key, place.migrations_key)]
     keys += [place.stopped_run_key for place in folder.places]
     values = await reader.batch_get([folder.record_key, *keys])
 
+    # `found` has the tables that migrations own. `existing` has the tables in use, whether they are owned or not.
     rows = {at: CatalogRow.decode(values[at.catalog_key]) for at in folder.places if at.catalog_key in values}
     found = {place: record for place, row in rows.items() if (record := _table_record(place, row, values))}
     schemas = {place: _decode_schema(values[place.schema_key], place) for place in found}
@@ -56,11 +60,18 @@ async def read_state(reader: Reader, folder: Folder) -> State:
         if place.stopped_run_key in values
     }
 
-    value = values.get(folder.record_key)
-    stored = None if value is None else records.decode(value, FolderRecord.from_json, folder.name)
+    # The folder's own record may be missing, as in a new database. It is then derived from the tables' records.
+    stored = None
+    if folder.record_key in values:
+        stored = records.decode(values[folder.record_key], FolderRecord.from_json, folder.name)
     state = _state_of_records(folder, stored, found, has_tables=bool(existing or found))
-    opened = found.keys() & existing if is_being_created(folder, state) else set[TableLocation]()
-    empty = [place for place in opened if await is_empty(reader, [prefix_range(place.rows_head)])]
+
+    # While a new database is being created, most steps need no work on an empty table. At other times, a table may get
+    # rows at any moment, so no scan is spent on this.
+    empty = []
+    if is_being_created(folder, state):
+        opened = found.keys() & existing
+        empty = [place for place in opened if await is_empty(reader, [prefix_range(place.rows_head)])]
     state = state.replace(
         schemas=schemas,
         restored=restored,
@@ -69,6 +80,8 @@ async def read_state(reader: Reader, folder: Folder) -> State:
         incomplete=frozenset(incomplete),
         empty=frozenset(empty),
     )
+
+    # A squash or a merge may have changed the folder since the database recorded its migrations.
     positions.refuse_behind_squash(folder, state)
     return positions.in_folder_order(folder, state)
 

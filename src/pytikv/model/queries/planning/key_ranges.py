@@ -88,16 +88,24 @@ class PlanBuilder[R]:
         layout, index = self._layout, path.index
         name = None if index is None else index.name
         served = list(map(searches.__getitem__, path.searched))
-        is_reversed, ties = query.reverse != path.is_backward, path.ties
-        ranges, points = self._one_range(path, served) if path.has_one_value else self._ranges(request, path, served)
+        if path.has_one_value:
+            # The usual query has one value for each field, so it needs no combinations and no limit on them.
+            ranges, points = self._one_range(path, served)
+        else:
+            ranges, points = self._ranges(request, path, served)
         has_several = len(ranges) > 1
+
+        # If the path gives the order backward, a reversed query reads it forward. `reverse` applies to the ties too.
+        is_reversed = query.reverse != path.is_backward
+        in_order = sorted(ranges, reverse=is_reversed) if has_several else ranges
+        ties = path.ties
         if query.reverse and ties is not None:
             ties = ties._replace(reverse=not ties.reverse)
         plan = QueryPlan(
             layout,
             path,
             index,
-            layout.groups_of(name, sorted(ranges, reverse=is_reversed) if has_several else ranges, points),
+            layout.groups_of(name, in_order, points),
             self._filters(query, name, served),
             is_reversed,
             self.facts[name],
@@ -110,17 +118,23 @@ class PlanBuilder[R]:
             probes_subqueries,
             query.has_results or probes_subqueries,
         )
+
+        # An index over elements has several entries for a row, unless the query searches for exactly one element.
         if index is not None and index.each is not None:
             at = index.fields.index(index.each)
             plan.has_repeats = at >= len(served) or served[at].kind != "value"
+        # If the order ignores the leading fields, the ranges of their values cannot be read one after the other.
         if path.merged and ranges:
             self._merge(path, plan, ranges)
+        # Only a forward read joins neighboring ranges into one scan.
         if has_several and not is_reversed:
             plan.may_coalesce = self._may_coalesce(path)
         if path.needs_sort:
             plan.sort, plan.max_sorted = query.order, query.max_sorted
         elif plan.filters and query.breaks_ties:
+            # The path gives the order, but may store equal numbers such as 1 and 1.0 apart. A sort needs no such help.
             plan.ties = ties_across_classes(plan) or plan.ties
+        # This keeps the cursors of earlier versions valid; see `QueryPlan.point_shards`.
         if points and len(ranges) <= MAX_RANGES:
             plan.point_shards = layout.schema.shards or 1
         return plan

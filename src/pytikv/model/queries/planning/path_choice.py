@@ -236,37 +236,48 @@ class PathChoice[R]:
 
         `has_order` says that some path gives the order, but would read the whole table.
         """
-        error, order = self._records.error, ", ".join(map(spelled_part, self._shape.order))
+        error = self._records.error
+        order = ", ".join(map(spelled_part, self._shape.order))
+        # No index can help if a field of the order cannot be indexed, so this comes before all advice about indexes.
         for part in self.ordering.parts:
             if inner := self._records.term_in_holder(part.field):
                 return error(f"cannot be a part of an index: index {inner!r} and order by that. {_SORT}", part.field)
             if not self._can_index(part.field):
                 return error(f"cannot be a part of an index, so order_by cannot use it. {_SORT}", part.field)
+        # `using` rules out all other paths, so a new index would not help either.
         if self._shape.named is not None:
             advice = "leave out using(), or call allow_sort()"
             if self._schema.is_text:
                 advice = f"{_STORED_ORDER}. {_SORT}"
             return error(f"cannot give the order {order} by index {self._shape.named!r}: {advice}")
+        # An existing partial index may be what the user meant, so mention it before suggesting a new one.
         for one in self._lacking_rows():
             path = self.ordering.arrange(self._path(one))
             if path is not None and (path.served or not self._shape.kinds):
                 text = f"has only a partial index with the order {order}, which lacks rows"
                 return error(f"{text}: {self._way_to_use(one)} if you want only its rows. {_SORT}")
+
+        scan = f"{_SCAN} to read the whole table in this order"
+        or_scan = f", or {scan}" if has_order else ""
+        # A query that lists its keys reads few rows, so a sort serves it better than a new index.
         if self._path(None).finds_single_keys:
-            scan = f", or {_SCAN} to read the whole table in this order" if has_order else ""
-            return error(f"finds these rows by their keys, which do not give the order {order}. {_SORT}{scan}")
+            return error(f"finds these rows by their keys, which do not give the order {order}. {_SORT}{or_scan}")
+
+        # Otherwise a new index is the remedy, unless text keys could not give it this order or all rows.
         index = self._wanted_index()
         path = self.ordering.arrange(self._path(index))
         is_descending = any(part.is_descending for part in index.parts)
         lacks_rows = self._schema.is_text and not self._has_all_rows(index)
         if self._schema.is_text and (path is None or lacks_rows or is_descending):
             return error(f"has text keys, which cannot give the order {order}: {_STORED_ORDER}. {_SORT}")
-        scan = f"{_SCAN} to read the whole table in this order"
         if self._path(index).served or not (self._shape.kinds or self._shape.has_function):
-            advice = f"declare {_declaration(index)}" + (f", or {scan}" if has_order else "")
+            # The index is enough: it searches a condition, or the query has none.
+            advice = f"declare {_declaration(index)}{or_scan}"
         else:
+            # The index could only give the order, so the query needs a scan in any case.
             advice = f"a condition other than equality on another field is only a filter, so {scan}"
-            advice += "" if has_order else f", and declare {_declaration(index)}"
+            if not has_order:
+                advice += f", and declare {_declaration(index)}"
         asked = f" by {' and '.join(self._kinds)}" if self._kinds else ""
         return error(f"has no key or index that finds rows{asked} in the order {order}: {advice}. {_SORT}")
 

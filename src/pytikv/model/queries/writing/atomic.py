@@ -25,7 +25,7 @@ from pytikv.model.queries.running.observing import noted
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.running.semi_join import SemiJoin
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.rows.hooks import Pending
+from pytikv.model.rows.hooks import Pending, read_to_write
 from pytikv.model.storage.table_schema import IndexSchema
 
 _NextKeys = Callable[[], Awaitable[Sequence[bytes]]]
@@ -257,30 +257,36 @@ class Recheck[R]:
         rows = self._rows
         stored: dict[bytes, bytes] = {}
         earlier: dict[bytes, bytes] = {}
+        # A lock returns the newest version of a row, but a subquery was read on the snapshot. So the row is read in
+        # both versions, and a difference is a conflict.
         compares = self._plan.has_subqueries and txn.is_pessimistic and not reads_newest(txn)
 
         async def read(places: Sequence[bytes]) -> dict[bytes, bytes]:
             if compares:
                 earlier.update(await txn.batch_get(places))
-            found = await (txn.batch_get_for_update(places) if txn.is_pessimistic else txn.batch_get(places))
+            found = await read_to_write(txn, places)
             stored.update(found)
             return found
 
         if not keys:
             return {}
         if self._needs_records:
-            keys = list(itertools.compress(keys, await self.verdicts(await rows.load(txn, keys, read))))
+            records = await rows.load(txn, keys, read)
+            keys = list(itertools.compress(keys, await self.verdicts(records)))
         elif rows.schema.groups:
+            # Every row that exists matches, so nothing is decoded. The groups are read because they add to its size.
             await read([place for key in keys for place in rows.stored.places(key)])
         else:
             await read(rows.layout.row_keys(keys))
 
+        # This shortcut serves the usual case, in which each row is one value and nothing must be compared.
         if not rows.schema.groups and not compares:
             pairs = zip(keys, rows.layout.row_keys(keys), strict=True)
             return {key: len(row_key) + len(stored[row_key]) for key, row_key in pairs if row_key in stored}
         sizes = {}
         for key in keys:
             places = rows.stored.places(key)
+            # A row without its main value has been deleted since the query found it.
             if places[0] in stored:
                 sizes[key] = sum(len(place) + len(stored[place]) for place in places if place in stored)
                 if compares and any(earlier.get(place) != stored.get(place) for place in places):

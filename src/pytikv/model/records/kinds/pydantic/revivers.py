@@ -102,7 +102,9 @@ def _numbered_keys(hint: Any) -> dict[str, Any]:
 
 
 def _arm_reviver(arm: Any, is_json: bool, of_model: OfModel) -> Convert:
+    """Return the reviver for `arm`, which is one alternative of a type."""
     cls, args = class_of(arm), typing.get_args(arm)
+    # First come the values that pydantic misreads. An enum may also be a subclass of str or bytes, so it precedes them.
     if typing.get_origin(arm) is typing.Literal:
         return lambda found: next((one for one in args if stored_value(one) == found), found)
     if is_a(arm, enum.Enum):
@@ -111,22 +113,32 @@ def _arm_reviver(arm: Any, is_json: bool, of_model: OfModel) -> Convert:
         return _from_base64
     if _is_str_subclass(arm):
         return functools.partial(_as_str_subclass, cls)
+    # A nested model has its own reviver. Any other type needs one only for the values within it.
     if is_model(cls):
         return of_model(cls, is_json)
 
     def part(hint: Any) -> Convert:
         return reviver(hint, is_json, of_model) or _unchanged
 
+    # A dataclass or a typed dict is stored as a map by field name.
     members = {name: part(hint) for name, hint in member_hints(arm).items()}
     if members and not is_a(arm, tuple):
         return functools.partial(with_members, members)
-    parts = list(members.values()) or [part(one) for one in args if one is not ...] or [_unchanged]
+
+    # A named tuple is stored as a list, so its members go by position, like the type arguments of other containers.
+    parts = list(members.values())
+    if not parts:
+        parts = [part(one) for one in args if one is not ...]
+    if not parts:
+        # A bare `list` or `dict` says nothing about its elements.
+        parts = [_unchanged]
     if is_a(arm, Mapping):
         keys: dict[str, Any] = {}
-        # JSON has all keys as text.
+        # JSON has all keys as strings, so "1" may stand for the choice 1 of an enum or a Literal.
         if args and is_json:
             keys = _numbered_keys(args[0])
         return functools.partial(with_items, lambda key: keys[key] if key in keys else parts[0](key), parts[-1])
+    # `Secret[T]` is stored as its value, so it has a type argument without being a container.
     if hasattr(cls, "get_secret_value"):
         return parts[0]
     return functools.partial(with_elements, parts)

@@ -64,16 +64,24 @@ def field_schemas(cls: Any) -> dict[str, Schema]:
 
 def traits_of(schema: Schema) -> Traits:
     """Return how pydantic validates and serializes the field with the core schema `schema`."""
-    nodes = list(_nodes(schema["schema"], {one["ref"]: one for one in schema["definitions"]}))
-    is_json = any(node["type"] == "json" for node in nodes)
+    definitions = {one["ref"]: one for one in schema["definitions"]}
+    nodes = list(_nodes(schema["schema"], definitions))
+
+    # pydantic implements some of its own types with functions, so only those of other code count.
     has_validator = any(_is_own(node["function"]["function"]) for node in nodes if node["type"].startswith("function"))
     serializers = [node["serialization"] for node in nodes if "serialization" in node]
     own = [one for one in serializers if one["type"] in ("to-string", "format") or _is_own(one.get("function"))]
+    # A serializer function decides what is stored, unless it is only for JSON.
     has_serializer = any("function" in one and not one.get("when_used", "").startswith("json") for one in own)
+
+    # `Json` and the base64 types decode their input. A validator may likewise expect what a serializer has produced.
+    is_json = any(node["type"] == "json" for node in nodes)
     is_base64 = any(getattr(one.get("function"), "__qualname__", "").startswith("Encoded") for one in serializers)
+    is_encoded = is_json or is_base64 or has_serializer or (has_validator and bool(own))
+
+    # pydantic cannot build a class that it checks only with `isinstance`. For a subclass of str, a reviver does that.
     instances = [node for node in nodes if node["type"] in _INSTANCES and not _is_text(node)]
     foreign = [_INSTANCES[node["type"]] or node["cls"].__name__ for node in instances]
-    is_encoded = is_json or is_base64 or has_serializer or (has_validator and bool(own))
     return Traits(has_validator, has_serializer, is_encoded, next(iter(foreign), ""))
 
 

@@ -506,21 +506,33 @@ def _unchanged(found: Any) -> Any:
 
 def _moved_to_aliases(lookup: _Lookup, aliased: list[str], found: Any, is_stored: bool) -> Any:
     """Return the dict `found` with its fields moved to their aliases. Raises ValueError if aliases collide."""
+    # Anything else, such as an instance or an invalid value, is left to pydantic.
     if type(found) is not dict:
         return found
     present = [name for name in aliased if name in found]
+    # The first releases stored such a record under its aliases, so it must be treated like input.
     if lookup.was_dumped and not present:
         is_stored = False
+
+    # Drop the members that pydantic would mistake for an aliased field. A stored row has its fields only under their
+    # names, so that goes for every alias. Input may use the alias of any field that it does not give by name.
     owned = aliased if is_stored else present
-    # An alias of input may begin like another one, which the input has used.
+    # Two aliases may begin with the same key, which must stay if the input may have used it.
     needed = {path[0] for name in aliased if name not in owned for path in lookup.paths[name]}
     strays = {path[0] for name in owned for path in lookup.paths[name]} - lookup.paths.keys() - needed
     placed = {name: value for name, value in found.items() if name not in strays and name not in lookup.moves}
+
+    # Put each field where pydantic looks for it.
     for name in present:
         if name in lookup.moves:
             placed = _with_value(placed, lookup.moves[name], found[name])
-    for name in lookup.paths if is_stored else ():
-        wanted, got = found.get(name, _MISSING), _first_value(placed, lookup.paths[name])
+    if not is_stored:
+        return placed
+
+    # One field's alias may be another's name or alias, so check that pydantic would read each stored value back.
+    for name, paths in lookup.paths.items():
+        wanted = found.get(name, _MISSING)
+        got = _first_value(placed, paths)
         if got is not wanted and got != wanted:
             raise ValueError(f"{lookup.title} would read {name!r} from another field: give each field its own alias")
     return placed
