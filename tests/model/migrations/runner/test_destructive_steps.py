@@ -1,6 +1,8 @@
 """No step deletes what a pending function or a running release may still need."""
 
+import dataclasses
 import datetime
+import json
 
 import pytest
 
@@ -167,3 +169,32 @@ def test_the_empty_file_of_another_conversion_is_not_taken_for_the_second_releas
         shop.write(6).write(7, "", 'DropField("user", "credit")').apply(db)
     shop.release(6).deploy(db)
     assert shop.deploy(db)[0] == "drop the field user.credit"
+
+
+@dataclasses.dataclass
+class Room:
+    floor: int
+    wing: str
+    annex: Room | None = None
+
+
+ROOM = {"floor": 2, "annex": None}
+ROOMS = {
+    "fixed tuple": (tuple[int, Room], [7, ROOM]),
+    "recursive": (Room, {"floor": 1, "annex": ROOM}),
+    "list": (list[Room], [ROOM]),
+    "dict": (dict[str, Room], {"a": ROOM}),
+}
+
+
+@pytest.mark.parametrize("shape", ROOMS)
+def test_a_backfill_need_not_know_a_nested_field_that_is_about_to_be_dropped(folder, db, shape):
+    hint, value = ROOMS[shape]
+    guests = Table("guest", record("Guest", id=int, room=hint | None), key="id")
+    folder.make([guests], "initial")
+    folder.apply(db)
+    guests.put(db, guests.cls(id=1, room=None))
+    folder.write(2, "", 'DropField("guest", "room.wing", fill="old")')
+    folder.write(3, "", 'Backfill("guest", book)', f"def book(row): return {{'room': {value!r}}}")
+    folder.apply(db, stopped=True)
+    assert json.dumps(rows(db, "guest")[0]["room"], sort_keys=True) == json.dumps(value, sort_keys=True)

@@ -6,6 +6,7 @@ the failed one has not reached.
 
 import contextlib
 import functools
+import itertools
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final
@@ -33,8 +34,8 @@ from pytikv.model.schema.catalog.transitions import is_empty
 from pytikv.model.schema.definition.fields import Record, definitions_in
 from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.schema.definition.stored_description import checksum
-from pytikv.model.schema.definition.types import Type, arms_of, inner_types, is_record, kind_of
-from pytikv.model.schema.definition.values import typed
+from pytikv.model.schema.definition.types import ANY, Type, arms_of, inner_types, kind_of, record_name
+from pytikv.model.schema.definition.values import Scope, typed
 from pytikv.model.storage.dispatch import on_whole_table
 from pytikv.model.storage.job_ledgers import directory_of, place_of
 from pytikv.model.storage.stored_rows import StoredRow
@@ -57,33 +58,43 @@ def _has_fills(type_: Type) -> bool:
     return any(field.fill for arm in definitions_in(type_).values() for field in Record.of(arm).fields.values())
 
 
-def _with_fills(type_: Type, value: Any) -> Any:
+def _with_fills(type_: Type, value: Any, scope: Scope) -> Any:
     """Complete `value`, the result of a backfill function, with the nested fields that are about to be dropped.
 
     The function does not know these fields, but the old release still requires them. They get their `fill` values.
+    `scope` has the enclosing records, to which a recursive type refers.
     """
-    arms = [arm for arm in arms_of(type_) if is_record(arm) or inner_types(arm)]
-    # A scalar needs no fill. In a union of several records or containers, a fill could make one pass for another.
+    if isinstance(value, dict):
+        arms = [arm for arm in arms_of(type_) if kind_of(arm) in ("record", "dict")]
+    elif isinstance(value, (list, tuple)):
+        arms = [arm for arm in arms_of(type_) if arm.get("type") == "array"]
+    else:
+        return value
+    # If the value may be of several alternatives, a fill could make one pass for another. If it is of none, the write
+    # will refuse it.
     if len(arms) != 1:
         return value
     arm = arms[0]
-    if is_record(arm) and isinstance(value, dict):
-        fields = Record.of(arm).fields.values()
-        # Only a required field needs its fill. The old release can read a record without the others.
-        fills = {one.name: typed(one.type, fill) for one in fields if one.is_required for fill in one.fill}
-        inner = {one.name: _with_fills(one.type, value[one.name]) for one in fields if one.name in value}
-        # A value that the function has given takes precedence over a fill.
-        return {**fills, **value, **inner}
+    if kind_of(arm) == "record":
+        return _record_with_fills(scope[arm["$ref"]] if "$ref" in arm else arm, value, scope)
+
     # A container has no fills of its own, but its elements may be records.
-    if kind_of(arm) == "dict" and isinstance(value, dict):
-        return {key: _with_fills(inner_types(arm)[-1], one) for key, one in value.items()}
-    if kind_of(arm) == "list" and isinstance(value, (list, tuple)):
-        items = [_with_fills(inner_types(arm)[-1], one) for one in value]
-        if isinstance(value, tuple):
-            return tuple(items)
-        return items
-    # Anything else, such as None, is left for the write to validate.
-    return value
+    if isinstance(value, dict):
+        return {key: _with_fills(inner_types(arm)[-1], one, scope) for key, one in value.items()}
+    # A fixed tuple has a type for each position. Surplus elements are kept, so that the write refuses them.
+    types = itertools.cycle(inner_types(arm) or [ANY])
+    items = [_with_fills(inner, one, scope) for inner, one in zip(types, value, strict=False)]
+    return tuple(items) if isinstance(value, tuple) else items
+
+
+def _record_with_fills(definition: Type, members: dict[str, Any], scope: Scope) -> dict[str, Any]:
+    scope = {**scope, record_name(definition): definition}
+    fields = Record.of(definition).fields.values()
+    # Only a required field needs its fill. The old release can read a record without the others.
+    fills = {one.name: typed(one.type, fill) for one in fields if one.is_required for fill in one.fill}
+    inner = {one.name: _with_fills(one.type, members[one.name], scope) for one in fields if one.name in members}
+    # A value that the function has given takes precedence over a fill.
+    return {**fills, **members, **inner}
 
 
 class _OnDicts:
@@ -135,7 +146,7 @@ class _OnDicts:
                 )
         # The function may return the whole row.
         own = {name: value for name, value in changes.items() if name not in self._fixed or value != stored[name]}
-        return own | {name: _with_fills(type_, own[name]) for name, type_ in self._filled.items() if name in own}
+        return own | {name: _with_fills(type_, own[name], {}) for name, type_ in self._filled.items() if name in own}
 
 
 def _job_name(job: str) -> str:
