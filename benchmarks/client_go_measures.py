@@ -49,6 +49,7 @@ ROWS = (
     Row("raw scan of 100,000 pairs", "raw_scan", 1, goal=0.9),
     Row("snapshot scan of 100,000 pairs", "scan", 1, goal=0.9),
 )
+SCAN_PAIRS = 100_000
 _ON_TIKV = "6c95a557"
 OURS = Contender("ours", "ours_like_go.py")
 THEIRS = Contender("client-go", "client_go.go")
@@ -63,7 +64,7 @@ def network(effort: Effort, arrangement: str, delay_ms: int = 0) -> Iterator[Net
     ):
         if net.missing:
             raise Unavailable("; ".join(net.missing.values()))
-        net.workers[OURS.name].run("load", 1)
+        net.workers[OURS.name].run("load", SCAN_PAIRS)
         yield net
 
 

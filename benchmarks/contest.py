@@ -4,6 +4,7 @@ import dataclasses
 import statistics
 import sys
 from collections.abc import Sequence
+from pathlib import Path
 
 import harness
 from harness import Entry, Unavailable, Worker, interleave
@@ -30,20 +31,29 @@ class Contender:
     """A benchmark worker.
 
     `peer` names a third-party client. The worker then runs in that client's virtual environment, and receives PD's
-    address instead of a URL.
+    address instead of a URL. `package` is the folder with another version of pytikv.
     """
 
     name: str
     script: str
     arguments: tuple[str, ...] = ()
     peer: str = ""
+    package: Path | None = None
 
     def start(self, url: str, arrangement: str) -> Worker:
         """Start the worker for a server. Raises Unavailable."""
         python = harness.peers_python(self.peer) if self.peer else sys.executable
         wants_address = self.peer or self.script in ("floor.py", "client_go.go")
         target = url.removeprefix("tikv://") if wants_address else url
-        return Worker(self.name, self.script, target, *self.arguments, python=python, arrangement=arrangement)
+        return Worker(
+            self.name,
+            self.script,
+            target,
+            *self.arguments,
+            python=python,
+            arrangement=arrangement,
+            package=self.package,
+        )
 
 
 class Network:

@@ -187,7 +187,7 @@ class Worker:
         self.errors.parent.mkdir(exist_ok=True)
         source = WORKERS / script
         is_go = source.suffix == ".go"
-        program = [str(go_binary(source.stem, ROOT / "interop" / "go", source))] if is_go else [python, str(source)]
+        program = [str(go_binary(source.stem, BENCHMARKS / "zones_go", source))] if is_go else [python, str(source)]
         with self.errors.open("wb") as errors:
             self._process = subprocess.Popen(
                 placed([*program, *arguments], arrangement),

@@ -10,8 +10,6 @@ read at the leader 10 times, and a transaction with one put 5 times. Every call 
 The times are those of the region whose leader has the fault; failures count for all regions. The median and the 99th
 percentile are those of the calls that begin when the fault has lasted for `settled_s`. The median of the other regions
 in the same seconds shows how fast the machine was then.
-
-`zones_go` pins a newer client-go than `interop/go`, because v2.0.4 has neither slow scores nor `prefer_leader`.
 """
 
 import argparse

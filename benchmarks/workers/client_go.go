@@ -1,5 +1,5 @@
 // Worker for client-go. The arguments are PD's address and an optional prefix of all keys. It has the cases of
-// `ours_like_go.py`, which writes the keys, and follows the protocol of `loop.py`. It is built in the module interop/go,
+// `ours_like_go.py`, which writes the keys, and follows the protocol of `loop.py`. It is built in the module zones_go,
 // which pins the version of client-go. Raw writes are atomic, as pytikv's are by default.
 package main
 
@@ -22,7 +22,7 @@ import (
 	"github.com/pingcap/log"
 	"github.com/tikv/client-go/v2/rawkv"
 	"github.com/tikv/client-go/v2/txnkv"
-	"github.com/tikv/client-go/v2/util"
+	"github.com/tikv/client-go/v2/txnkv/transaction"
 )
 
 const (
@@ -39,13 +39,13 @@ var (
 	keyPrefix = strings.Join(os.Args[2:], "")
 	keys      = makeKeys(keyPrefix + "point_")
 	otherKeys = makeKeys(keyPrefix + "apart_") // in another region than keys
+	scattered = makeKeys(keyPrefix + "wide_")  // in many regions
 	scanStart = []byte(keyPrefix + "scan_")
 	scanEnd   = []byte(keyPrefix + "scan`")
 
 	batchValues = makeValues(batchKeys)
 
-	// client-go uses async commit and 1PC only with a session id.
-	ctx = util.SetSessionID(context.Background(), 1)
+	ctx = context.Background()
 
 	errWrongResult = errors.New("wrong result")
 )
@@ -74,17 +74,18 @@ type round func(n int) ([]float64, error)
 type operation func(i int) error
 
 type clients struct {
-	raw *rawkv.Client
-	db  *txnkv.Client
+	raw  *rawkv.Client
+	db   *txnkv.Client
+	keys [][]byte // for the operations on one key
 }
 
 func (c clients) rawGet(i int) error {
-	found, err := c.raw.Get(ctx, keys[i%keyCount])
+	found, err := c.raw.Get(ctx, c.keys[i%keyCount])
 	return checked(err, bytes.Equal(found, value))
 }
 
 func (c clients) rawPut(i int) error {
-	return c.raw.Put(ctx, keys[i%keyCount], value)
+	return c.raw.Put(ctx, c.keys[i%keyCount], value)
 }
 
 func (c clients) rawBatchGet(i int) error {
@@ -101,11 +102,25 @@ func (c clients) get(i int) error {
 	if err != nil {
 		return err
 	}
-	found, err := txn.Get(ctx, keys[i%keyCount])
+	found, err := txn.Get(ctx, c.keys[i%keyCount])
 	if err == nil {
 		err = txn.Commit(ctx)
 	}
-	return checked(err, bytes.Equal(found, value))
+	return checked(err, bytes.Equal(found.Value, value))
+}
+
+// update reads a key and writes it in one transaction.
+func (c clients) update(i int) error {
+	txn, err := c.db.Begin()
+	if err != nil {
+		return err
+	}
+	key := c.keys[i%keyCount]
+	found, err := txn.Get(ctx, key)
+	if err = checked(err, bytes.Equal(found.Value, value)); err != nil {
+		return err
+	}
+	return commit(txn, true, key)
 }
 
 func (c clients) batchGet(i int) error {
@@ -115,7 +130,7 @@ func (c clients) batchGet(i int) error {
 	}
 	wanted := part(i, batchKeys)
 	found, err := txn.GetSnapshot().BatchGet(ctx, wanted)
-	return checked(err, len(found) == batchKeys && bytes.Equal(found[string(wanted[batchKeys-1])], value))
+	return checked(err, len(found) == batchKeys && bytes.Equal(found[string(wanted[batchKeys-1])].Value, value))
 }
 
 func (c clients) rawScan(int) error {
@@ -147,7 +162,7 @@ func (c clients) scan(int) error {
 	return checked(err, size == scanPairs*len(value))
 }
 
-func (c clients) onePhase(i int) error { return c.write(true, keys[i%keyCount]) }
+func (c clients) onePhase(i int) error { return c.write(true, c.keys[i%keyCount]) }
 
 func (c clients) twoPhases(i int) error {
 	return c.write(false, keys[i%keyCount], otherKeys[i%keyCount])
@@ -155,16 +170,20 @@ func (c clients) twoPhases(i int) error {
 
 func (c clients) large(i int) error { return c.write(true, part(i, txnKeys)...) }
 
-// write commits keys in one transaction. With fast, it may use 1PC and async commit, as pytikv does by default.
 func (c clients) write(fast bool, written ...[]byte) error {
 	txn, err := c.db.Begin()
 	if err != nil {
 		return err
 	}
+	return commit(txn, fast, written...)
+}
+
+// commit writes keys and commits. With fast, it may use 1PC and async commit, as pytikv does by default.
+func commit(txn *transaction.KVTxn, fast bool, written ...[]byte) error {
 	txn.SetEnable1PC(fast)
 	txn.SetEnableAsyncCommit(fast)
 	for _, key := range written {
-		if err = txn.Set(key, value); err != nil {
+		if err := txn.Set(key, value); err != nil {
 			return err
 		}
 	}
@@ -221,28 +240,37 @@ func main() {
 	quiet, properties, err := log.InitLogger(&log.Config{Level: "fatal"})
 	must(err)
 	log.ReplaceGlobals(quiet, properties)
-	var c clients
+	c := clients{keys: keys}
 	addresses := os.Args[1]
 	c.raw, err = rawkv.NewClientWithOpts(ctx, strings.Split(addresses, ","))
 	must(err)
 	c.raw.SetAtomicForCAS(true)
 	c.db, err = txnkv.NewClient(strings.Split(addresses, ","))
 	must(err)
-	serve(map[string]round{
-		"raw_get":        oneByOne(c.rawGet),
-		"raw_put":        oneByOne(c.rawPut),
-		"raw_batch_get":  oneByOne(c.rawBatchGet),
-		"raw_batch_put":  oneByOne(c.rawBatchPut),
-		"raw_scan":       oneByOne(c.rawScan),
-		"raw_in_flight":  manyInFlight(c.rawGet),
-		"get":            oneByOne(c.get),
-		"1pc":            oneByOne(c.onePhase),
-		"2pc":            oneByOne(c.twoPhases),
-		"large":          oneByOne(c.large),
-		"batch_get":      oneByOne(c.batchGet),
-		"scan":           oneByOne(c.scan),
-		"txns_in_flight": manyInFlight(c.onePhase),
-	})
+	cases := map[string]round{
+		"raw_get":       oneByOne(c.rawGet),
+		"raw_put":       oneByOne(c.rawPut),
+		"raw_batch_get": oneByOne(c.rawBatchGet),
+		"raw_batch_put": oneByOne(c.rawBatchPut),
+		"raw_scan":      oneByOne(c.rawScan),
+		"get":           oneByOne(c.get),
+		"1pc":           oneByOne(c.onePhase),
+		"2pc":           oneByOne(c.twoPhases),
+		"large":         oneByOne(c.large),
+		"batch_get":     oneByOne(c.batchGet),
+		"scan":          oneByOne(c.scan),
+	}
+	for suffix, c := range map[string]clients{"": c, "_scattered": {c.raw, c.db, scattered}} {
+		cases["raw_in_flight"+suffix] = manyInFlight(c.rawGet)
+		cases["raw_puts_in_flight"+suffix] = manyInFlight(c.rawPut)
+		cases["reads_in_flight"+suffix] = manyInFlight(c.get)
+		cases["updates_in_flight"+suffix] = manyInFlight(c.update)
+		// client-go has one way to write a key, where pytikv has begin, run and a one-line call.
+		for _, name := range []string{"txns_in_flight", "runs_in_flight", "writes_in_flight"} {
+			cases[name+suffix] = manyInFlight(c.onePhase)
+		}
+	}
+	serve(cases)
 }
 
 // serve runs rounds until standard input ends.

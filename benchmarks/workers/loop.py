@@ -18,7 +18,7 @@ import random
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from typing import Any
 
 KEY_COUNT = 10_000
@@ -29,6 +29,8 @@ BATCH = 100
 TXN_KEYS = 1_000
 """The number of keys in a large transaction, and in a batch over several regions."""
 IN_FLIGHT = 64
+WAKE_S = 0.01
+"""How long the case `wake` runs an idle event loop, so that an older pytikv notices its closed connections."""
 THREADS = 16
 BEGIN_THREADS = 100
 
@@ -116,6 +118,19 @@ async def in_flight(count: int, n: int, get: Callable[[bytes], Any]) -> None:
             await get(key)
 
     await asyncio.gather(*(body() for _ in range(count)))
+
+
+async def numbered_in_flight(operation: Callable[[int], Awaitable[object]], n: int) -> None:
+    """Await `operation` with each number below n, with `IN_FLIGHT` calls at the same time."""
+    import asyncio
+
+    numbers = iter(range(n))
+
+    async def body() -> None:
+        for i in numbers:
+            await operation(i)
+
+    await asyncio.gather(*(body() for _ in range(IN_FLIGHT)))
 
 
 def idle(seconds: int) -> None:

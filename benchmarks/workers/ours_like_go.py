@@ -17,19 +17,27 @@ import pytikv
 SCAN_PAIRS = 100_000
 VALUE = b"v" * 100
 PREFIX = "".join(sys.argv[2:]).encode() if __name__ == "__main__" else b""
-KEYS, OTHER_KEYS = (
+KEYS, OTHER_KEYS, SCATTERED_KEYS = (
     [b"%s%s%08d" % (PREFIX, name, i * 7919 % loop.KEY_COUNT) for i in range(loop.KEY_COUNT)]
-    for name in (b"point_", b"apart_")
+    for name in (b"point_", b"apart_", b"wide_")
 )
-"""Keys in a scattered order. The two lists are in different regions."""
+"""Keys in a scattered order. The first two lists are in one region each, and `on_tikv.py` splits the third."""
+
+Operation = Callable[[bytes], Awaitable[None]]
 
 
 def cases(url: str) -> dict[str, loop.Case]:
-    """Connect, and return the cases. `load` writes the keys that both workers read, `load_txn` in transactions."""
+    """Connect, and return the cases.
+
+    `load` writes the keys that both workers read, with n pairs for the scans. `load_txn` does so in transactions.
+    """
     raw, db = pytikv.RawClient.connect(url), pytikv.TransactionClient.connect(url)
 
-    def load_txn(_: int) -> None:
-        keys = sorted(_keys_to_read())
+    def load(scan_pairs: int) -> None:
+        raw.batch_put(dict.fromkeys(_keys_to_read(scan_pairs), VALUE))
+
+    def load_txn(scan_pairs: int) -> None:
+        keys = sorted(_keys_to_read(scan_pairs))
         for start in range(0, len(keys), loop.TXN_KEYS):
             write(keys[start : start + loop.TXN_KEYS])
 
@@ -49,8 +57,6 @@ def cases(url: str) -> dict[str, loop.Case]:
         write((KEYS[i % loop.KEY_COUNT], OTHER_KEYS[i % loop.KEY_COUNT]), async_commit=False, one_pc=False)
 
     operations: dict[str, Callable[[int], None]] = {
-        "load": lambda _: raw.batch_put(dict.fromkeys(_keys_to_read(), VALUE)),
-        "load_txn": load_txn,
         "raw_get": raw_get,
         "raw_put": lambda i: raw.put(KEYS[i % loop.KEY_COUNT], VALUE),
         "raw_batch_get": lambda i: _batch_get(raw, _part(i, loop.BATCH)),
@@ -63,28 +69,58 @@ def cases(url: str) -> dict[str, loop.Case]:
         "batch_get": lambda i: _batch_get(db.snapshot(), _part(i, loop.BATCH)),
         "scan": lambda _: _scan(db.snapshot()),
     }
-    return {name: _one_by_one(operation) for name, operation in operations.items()} | _asyncio_cases(url)
+    one_by_one = {name: _one_by_one(operation) for name, operation in operations.items()}
+    return {"load": load, "load_txn": load_txn, **one_by_one, **_asyncio_cases(url)}
 
 
 def _asyncio_cases(url: str) -> dict[str, loop.Case]:
     run = asyncio.new_event_loop().run_until_complete
     raw, db = run(pytikv.AsyncRawClient.connect(url)), run(pytikv.AsyncTransactionClient.connect(url))
 
-    async def raw_get(i: int) -> None:
-        assert await raw.get(KEYS[i % loop.KEY_COUNT]) == VALUE
+    def in_flight(operation: Operation, keys: list[bytes]) -> loop.Case:
+        return lambda n: run(loop.numbered_in_flight(lambda i: operation(keys[i % loop.KEY_COUNT]), n))
 
-    async def one_phase(i: int) -> None:
+    found: dict[str, loop.Case] = {"wake": lambda _: run(asyncio.sleep(loop.WAKE_S))}
+    for name, operation in _asyncio_operations(raw, db).items():
+        found[name] = in_flight(operation, KEYS)
+        found[f"{name}_scattered"] = in_flight(operation, SCATTERED_KEYS)
+    return found
+
+
+def _asyncio_operations(raw: pytikv.AsyncRawClient, db: pytikv.AsyncTransactionClient) -> dict[str, Operation]:
+    async def raw_get(key: bytes) -> None:
+        assert await raw.get(key) == VALUE
+
+    async def put(txn: pytikv.AsyncTransaction, key: bytes) -> None:
+        await txn.put(key, VALUE)
+
+    async def update(txn: pytikv.AsyncTransaction, key: bytes) -> None:
+        assert await txn.get(key) == VALUE
+        await txn.put(key, VALUE)
+
+    async def begin_and_put(key: bytes) -> None:
         async with db.begin() as txn:
-            await txn.put(KEYS[i % loop.KEY_COUNT], VALUE)
+            await txn.put(key, VALUE)
 
+    async def read(key: bytes) -> None:
+        assert await one_line_get(key) == VALUE
+
+    # Up to 0.7.0, the client has no one-line calls. These are the nearest calls that it has.
+    one_line_get = getattr(db, "get", lambda key: db.snapshot().get(key))
+    one_line_put = getattr(db, "put", lambda key, _: db.run(put, key))
     return {
-        "raw_in_flight": lambda n: run(_many_in_flight(raw_get, n)),
-        "txns_in_flight": lambda n: run(_many_in_flight(one_phase, n)),
+        "raw_in_flight": raw_get,
+        "raw_puts_in_flight": lambda key: raw.put(key, VALUE),
+        "reads_in_flight": read,
+        "writes_in_flight": lambda key: one_line_put(key, VALUE),
+        "txns_in_flight": begin_and_put,
+        "runs_in_flight": lambda key: db.run(put, key),
+        "updates_in_flight": lambda key: db.run(update, key),
     }
 
 
-def _keys_to_read() -> list[bytes]:
-    return [*KEYS, *(b"%sscan_%08d" % (PREFIX, i) for i in range(SCAN_PAIRS))]
+def _keys_to_read(scan_pairs: int) -> list[bytes]:
+    return [*KEYS, *SCATTERED_KEYS, *(b"%sscan_%08d" % (PREFIX, i) for i in range(scan_pairs))]
 
 
 def _part(i: int, size: int) -> list[bytes]:
@@ -115,16 +151,6 @@ def _one_by_one(operation: Callable[[int], None]) -> loop.Case:
         return loop.More(latencies=latencies)
 
     return run
-
-
-async def _many_in_flight(operation: Callable[[int], Awaitable[None]], n: int) -> None:
-    numbers = iter(range(n))
-
-    async def body() -> None:
-        for i in numbers:
-            await operation(i)
-
-    await asyncio.gather(*(body() for _ in range(loop.IN_FLIGHT)))
 
 
 if __name__ == "__main__":

@@ -21,7 +21,6 @@ COMMANDS = {
     "raw_put": {"RawPut": 2},
     "get": {"KvGet": 2, "KvPrewrite": 0},
     "1pc": {"KvPrewrite": 2, "KvCommit": 0},
-    "raw_in_flight": {"RawGet": 2},
     "txns_in_flight": {"KvPrewrite": 2, "KvCommit": 0},
     "raw_batch_get": {"RawBatchGet": 2},
     "batch_get": {"KvBatchGet": 2},
@@ -29,6 +28,15 @@ COMMANDS = {
     "scan": {},
     "2pc": {"KvPrewrite": 4},
     "large": {},
+}
+# These cases make one call, because two calls of pytikv may share a request.
+ONE_CALL = {
+    "raw_in_flight": {"RawGet": 1},
+    "raw_puts_in_flight": {"RawPut": 1},
+    "reads_in_flight": {"KvGet": 1, "KvPrewrite": 0},
+    "writes_in_flight": {"KvGet": 0, "KvPrewrite": 1, "KvCommit": 0},
+    "runs_in_flight": {"KvGet": 0, "KvPrewrite": 1, "KvCommit": 0},
+    "updates_in_flight": {"KvGet": 1, "KvPrewrite": 1, "KvCommit": 0},
 }
 
 
@@ -47,12 +55,12 @@ def test_both_workers_do_the_same_work(monkeypatch: pytest.MonkeyPatch) -> None:
     import contest
     import harness
 
-    assert {row.case for row in client_go_measures.ROWS} == set(COMMANDS)
+    assert {row.case for row in client_go_measures.ROWS} <= {*COMMANDS, *ONE_CALL}
     with client_go_measures.network(contest.QUICK, harness.ALL_CORES) as net:
-        for case, expected in COMMANDS.items():
+        for case, expected in (COMMANDS | ONE_CALL).items():
             for worker in net.workers.values():
                 net.server.requests()
-                worker.run(case, 2)
+                worker.run(case, 1 if case in ONE_CALL else 2)
                 requests = net.server.requests()
                 assert {kind: requests.get(kind, 0) for kind in expected} == expected, (worker.name, case)
 
@@ -65,6 +73,8 @@ def test_the_benchmark_for_tikv_runs_on_a_url_and_deletes_its_keys(new_place) ->
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     assert "| transaction of 1 key |" in done.stdout
+    assert "| `db.put`, 64 in flight, 100 regions |" in done.stdout
+    assert "| `update`, 64 in flight, deadline and metrics |" in done.stdout
     assert "| `restore --table --as`, rows |" in done.stdout
     assert "| raw get |" not in done.stdout
     with pytikv.TransactionClient.connect(url) as db:
