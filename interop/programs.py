@@ -14,6 +14,8 @@ HERE = Path(__file__).resolve().parent
 BIN = HERE / "bin"
 GO_FLAGS = ("-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w")
 """No optimization and no debug information: these programs take minutes to build and seconds to run."""
+_GO_2026 = HERE.parent / "benchmarks" / "zones_go"
+"""The module that pins the newer client-go. PD's client is built with it too, so that gRPC is compiled only once."""
 _JAVA_FLAGS = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
 """Java's optimizing compiler and parallel collector cost more than they save in a run of seconds."""
 _BUILD_SECONDS = 2400
@@ -61,11 +63,11 @@ def run_build(command: Sequence[str], directory: Path, **environment: str) -> No
         raise RuntimeError(f"{' '.join(command)} failed: {(done.stderr or done.stdout).strip()[-800:]}")
 
 
-def _go(directory: str) -> Callable[[], list[str]]:
+def _go(name: str, module: Path, *arguments: str) -> Callable[[], list[str]]:
     @functools.cache
     def build() -> list[str]:
-        run_build([tool("go"), "build", *GO_FLAGS, "-o", str(BIN / directory), "."], HERE / directory)
-        return [str(BIN / directory)]
+        run_build([tool("go"), "build", *GO_FLAGS, "-o", str(BIN / name), *arguments], module)
+        return [str(BIN / name)]
 
     return build
 
@@ -103,14 +105,21 @@ def _python(client: str, script: str, module: str) -> Callable[[], list[str]]:
     return build
 
 
-_CLIENT_GO, _PD_CLIENT = _go("go"), _go("pdclient")
+_CLIENTS_GO = {
+    "client-go": _go("go", HERE / "go", "."),
+    "client-go-2026": _go("go-2026", HERE / "go", f"-modfile={_GO_2026 / 'go.mod'}", "-tags=client2026", "."),
+}
+_PD_CLIENT = _go("pdclient", _GO_2026, str(HERE / "pdclient" / "main.go"))
 _TXN = functools.partial(Peer, suite="txn")
 _TWO_PHASES = ("prewrite", "committed")
 
 PEERS = [
     Peer("tikv-python", _python("tikv-python", "tikv_python.py", "tikv"), {"v1": [], "v1ttl": ["-ttl"]}),
     Peer("tikv-client", _python("tikv-client", "tikv_client_rust.py", "tikv_client"), {"v1": []}),
-    Peer("client-go", _CLIENT_GO, {"v1": [], "v1ttl": ["-ttl"], "v2": ["-api-version", "2", "-ttl"], "cluster": []}),
+    *(
+        Peer(name, build, {"v1": [], "v1ttl": ["-ttl"], "v2": ["-api-version", "2", "-ttl"], "cluster": []})
+        for name, build in _CLIENTS_GO.items()
+    ),
     Peer("pd/client", _PD_CLIENT, {"v1": []}, "pd"),
     Peer("pd/client, router", _PD_CLIENT, {"v1": ["-router"]}, "pd"),
     Peer("pd/client, keyspace", _PD_CLIENT, {"v2": ["-keyspace", "DEFAULT"]}, "pd"),
@@ -123,11 +132,11 @@ PEERS = [
         meets=_TWO_PHASES,
         leaves=("held",),
     ),
-    _TXN(
-        "client-go, txn",
-        _CLIENT_GO,
-        {"v1": ["-txn"], "cluster": ["-txn"]},
-        leaves=(*_TWO_PHASES, "async", "pessimistic"),
+    *(
+        _TXN(
+            f"{name}, txn", build, {"v1": ["-txn"], "cluster": ["-txn"]}, leaves=(*_TWO_PHASES, "async", "pessimistic")
+        )
+        for name, build in _CLIENTS_GO.items()
     ),
     _TXN("client-java, txn", _java, {"v1": ["-txn"], "cluster": ["-txn"]}, meets=_TWO_PHASES, leaves=_TWO_PHASES),
     _TXN(

@@ -196,7 +196,7 @@ func meet(kind, value string) func(context.Context, *txnkv.Client) error {
 		if len(got) != 2*left {
 			err = errors.Join(err, fmt.Errorf("scan: %d pairs", len(got)/2))
 		}
-		values, getErr := txn.BatchGet(ctx, keys)
+		values, getErr := plainMap(txn.BatchGet(ctx, keys))
 		if err = errors.Join(err, getErr); len(values) != len(keys) {
 			err = errors.Join(err, fmt.Errorf("batch get: %d pairs", len(values)))
 		}

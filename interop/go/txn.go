@@ -104,7 +104,7 @@ func expect(ctx context.Context, client *txnkv.Client, what string, pairs ...[]b
 	}
 	defer func() { _ = txn.Rollback() }()
 	for i := 0; i < len(pairs); i += 2 {
-		value, getErr := txn.Get(ctx, pairs[i])
+		value, getErr := plain(txn.Get(ctx, pairs[i]))
 		if tikverr.IsErrNotFound(getErr) {
 			value, getErr = nil, nil
 		}
@@ -126,7 +126,7 @@ func txnReadOurs(ctx context.Context, client *txnkv.Client) error {
 	if err = errors.Join(err, beginErr); err != nil {
 		return err
 	}
-	values, err := txn.BatchGet(ctx, keys)
+	values, err := plainMap(txn.BatchGet(ctx, keys))
 	for i, k := range keys {
 		err = errors.Join(err, same("batch get", values[string(k)], pairs[2*i+1]))
 	}
@@ -159,7 +159,7 @@ func optimistic(ctx context.Context, client *txnkv.Client) error {
 		return err
 	}
 	err = errors.Join(txn.Set(k, []byte("one")), txn.Set(other, []byte("x")), txn.Delete(other))
-	own, getErr := txn.Get(ctx, k)
+	own, getErr := plain(txn.Get(ctx, k))
 	err = errors.Join(err, getErr, same("own write", own, []byte("one")), txn.Commit(ctx))
 	err = errors.Join(err, expect(ctx, client, "committed", k, []byte("one"), other, nil))
 	err = errors.Join(err, write(ctx, client, nil, k, []byte("two")), expect(ctx, client, "written again", k, []byte("two")))
@@ -295,7 +295,7 @@ func txnScans(ctx context.Context, client *txnkv.Client) error {
 	got, scanErr := scanned(txn, key("scan_05"), key("scan_10"))
 	want := [][]byte{pairs[10], pairs[11], key("scan_055"), []byte("own"), pairs[12], pairs[13], pairs[16], pairs[17], pairs[18], pairs[19]}
 	err = errors.Join(err, scanErr, same("scan", bytes.Join(got, []byte(",")), bytes.Join(want, []byte(","))))
-	it, reverseErr := txn.IterReverse(key("scan_10"))
+	it, reverseErr := iterReverse(txn, key("scan_10"))
 	if err = errors.Join(err, reverseErr); err != nil {
 		return err
 	}
@@ -320,7 +320,7 @@ func snapshots(ctx context.Context, client *txnkv.Client) error {
 		err, stamps = errors.Join(err, tsErr), append(stamps, ts)
 	}
 	for i, ts := range stamps {
-		value, getErr := client.GetSnapshot(ts).Get(ctx, k)
+		value, getErr := plain(client.GetSnapshot(ts).Get(ctx, k))
 		err = errors.Join(err, getErr, same("snapshot", value, text("version %d", i)))
 	}
 	return err
@@ -362,7 +362,7 @@ func transfers(ctx context.Context, client *txnkv.Client) error {
 		return err
 	}
 	for i := range accounts {
-		value, getErr := txn.Get(ctx, account(i))
+		value, getErr := plain(txn.Get(ctx, account(i)))
 		amount, parseErr := strconv.Atoi(string(value))
 		err, total = errors.Join(err, getErr, parseErr), total+amount
 	}
@@ -401,7 +401,7 @@ func transfer(ctx context.Context, client *txnkv.Client, from, to []byte, isPess
 		for _, k := range [][]byte{from, to} {
 			values[string(k)] = lock.Values[string(k)].Value
 		}
-	} else if values, err = txn.BatchGet(ctx, [][]byte{from, to}); err != nil {
+	} else if values, err = plainMap(txn.BatchGet(ctx, [][]byte{from, to})); err != nil {
 		return err
 	}
 	amounts := map[string]int{}
