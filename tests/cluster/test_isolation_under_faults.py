@@ -1,10 +1,13 @@
 """All kinds of transaction run on a cluster while its servers are killed and its regions split and move.
 
 The workload and the judges are those of the simulations. Here the servers are processes: pytikv's own in
-`make test-long`, and real PD and TiKV in `make test-tikv`.
+`make test-long`, and real PD and TiKV in `make test-tikv`. Beside them, one client makes many one-line calls at once,
+so that these can share requests.
 """
 
 import asyncio
+import contextlib
+import itertools
 import random
 from collections import Counter, defaultdict
 
@@ -14,6 +17,8 @@ import pytikv
 from pytikv.client.regions.features import Feature
 from pytikv.cluster import LocalCluster
 from pytikv.rt.aio import AioRuntime
+from pytikv.testing import linearizability
+from pytikv.testing.history import History, Kind, Status
 from pytikv.testing.isolation import TxnHistory, TxnStatus, check_bank, check_isolation
 from tests.cluster.faults import PATIENCE_S, Faults
 from tests.simulation.store_records import settle
@@ -24,6 +29,40 @@ pytestmark = [pytest.mark.long(on_tikv=True), pytest.mark.process, pytest.mark.t
 
 CLIENTS = 5
 COMMITS_BETWEEN_FAULTS = 25
+CALLS_AT_ONCE = 32
+ONE_LINE_KEYS = [b"s-%02d" % number for number in range(32)]
+"""They lie after the keys of the transactions, whose scans expect no other keys."""
+
+
+class OneLineCalls:
+    """Bursts of concurrent calls of `db.get` and `db.put` on one client. Every value is written by one call."""
+
+    def __init__(self):
+        self.history = History()
+        self._rng = random.Random(0)
+        self._values = (b"%d" % number for number in itertools.count())
+
+    async def burst(self, db):
+        await asyncio.gather(*(self._call(db, process) for process in range(CALLS_AT_ONCE)))
+
+    async def _call(self, db, process):
+        key = self._rng.choice(ONE_LINE_KEYS)
+        # The history records the outcome of an error.
+        with contextlib.suppress(pytikv.TikvError):
+            if self._rng.random() < 0.5:
+                await self.history.call(self.history.invoke(process, Kind.GET, key), db.get(key))
+            else:
+                value = next(self._values)
+                await self.history.call(self.history.invoke(process, Kind.PUT, key, value=value), db.put(key, value))
+
+    def check(self, commits):
+        """Assert that the calls are linearizable, and that each put was committed as often as it reported."""
+        linearizability.check(self.history).raise_for_violation()
+        stored = Counter((key, value) for _, _, key, value in commits)
+        allowed = {Status.OK: {1}, Status.FAILED: {0}, Status.UNDETERMINED: {0, 1}}
+        puts = [call for call in self.history if call.kind is Kind.PUT]
+        assert [put.describe() for put in puts if stored[put.key, put.value] not in allowed[put.status]] == []
+        assert {call.kind for call in self.history if call.status is Status.OK} == {Kind.GET, Kind.PUT}
 
 
 class Run:
@@ -33,6 +72,7 @@ class Run:
         self._url, self._rt = url, rt
         self.workload = TxnWorkload(TxnRunOptions(keys=4, operations=1, pause_seconds=0.02), pipelined_share)
         self.history = TxnHistory()
+        self.one_line_calls = OneLineCalls()
         self.changes = {True: [], False: []}
         self.is_over = False
         self.end_ts = None
@@ -51,6 +91,12 @@ class Run:
             process = self.process(number, db)
             while not self.is_over:
                 await process.run()
+
+    async def call_in_bursts(self):
+        async with self.connect(timeout=3) as db:
+            while not self.is_over:
+                await self.one_line_calls.burst(db)
+                await asyncio.sleep(0.1)
 
     async def follow(self, start_ts, ordered):
         async with self.connect(PATIENCE_S) as db, db.watch(start_ts=start_ts, ordered=ordered) as watch:
@@ -71,6 +117,7 @@ class Run:
             watches = [tasks.create_task(self.follow(start_ts, ordered)) for ordered in self.changes]
             await self.process(-1, db).open_accounts()
             clients = [tasks.create_task(self.work(number)) for number in range(CLIENTS)]
+            clients.append(tasks.create_task(self.call_in_bursts()))
             for fault in faults.in_order():
                 await self.goes_on()
                 await asyncio.to_thread(fault)
@@ -79,10 +126,12 @@ class Run:
             await asyncio.wait(clients)
             await self.process(-2, db).lock_all()
             await self.process(-2, db).read_all()
+            # This resolves the locks of undetermined one-line writes.
+            await db.snapshot().batch_get(ONE_LINE_KEYS)
             self.end_ts = await db.current_timestamp()
             _, stuck = await asyncio.wait(watches, timeout=PATIENCE_S)
             assert not stuck, "a watch did not reach the end"
-            return {key: (await db.mvcc(key)).versions for key in self.workload.names}
+            return {key: (await db.mvcc(key)).versions for key in (*self.workload.names, *ONE_LINE_KEYS)}
 
 
 def commits_in(versions):
@@ -102,8 +151,9 @@ def test_transactions_stay_isolated_and_a_watch_delivers_exactly_the_commits(rea
         rt = AioRuntime()
         try:
             run = Run(cluster.url, rt, pipelined_share=0.15 if is_pipelined else 0.0)
+            borders = [*run.workload.names, *ONE_LINE_KEYS[::8]]
             # Our own servers also get these faults in the simulations.
-            return run, await run.play(Faults(cluster, run.workload.names, rounds=2 if real_binaries else 1))
+            return run, await run.play(Faults(cluster, borders, rounds=2 if real_binaries else 1))
         finally:
             await rt.close()
 
@@ -120,6 +170,11 @@ def test_transactions_stay_isolated_and_a_watch_delivers_exactly_the_commits(rea
     accounts = run.workload.accounts
     bank = check_bank(account_totals(run.history, accounts), accounts)
     assert bank.ok, bank.describe()
+
+    run.one_line_calls.check(commits)
+    record_property("one-line calls", dict(Counter(call.status.value for call in run.one_line_calls.history)))
+    shared = [keys for keys in by_start.values() if len(keys.keys() & ONE_LINE_KEYS) > 1]
+    record_property("shared commits", len(shared))
 
     ordered, unordered = ([(c.commit_ts, c.start_ts, c.key, c.value) for c in run.changes[o]] for o in (True, False))
     assert ordered == commits
