@@ -20,6 +20,8 @@ import (
 
 // Checks of transactions, which -txn runs instead of the raw ones. locks.go has those with locks of dead clients.
 
+var started = time.Now()
+
 type txnCheck struct {
 	name string
 	run  func(context.Context, *txnkv.Client) error
@@ -455,7 +457,7 @@ func txnWriteTheirs(ctx context.Context, client *txnkv.Client) error {
 }
 
 // collect runs client-go's GC: it resolves the locks below the safe point, then moves PD's safe point, for which pytikv
-// has allowed up to five minutes ago. The store removes old versions by itself.
+// has allowed up to five minutes before this program started. The store removes old versions by itself.
 func collect(ctx context.Context, client *txnkv.Client) error {
 	k := key("gc")
 	var err error
@@ -466,7 +468,7 @@ func collect(ctx context.Context, client *txnkv.Client) error {
 	if err = errors.Join(err, tsErr); err != nil {
 		return err
 	}
-	wanted := ts - 6*uint64(time.Minute.Milliseconds())<<18
+	wanted := ts - uint64((6*time.Minute+time.Since(started)).Milliseconds())<<18
 	got, err := client.GC(ctx, wanted)
 	if err == nil && got < wanted {
 		err = fmt.Errorf("the safe point is %d, %d was asked for", got, wanted)
