@@ -3,8 +3,6 @@
 The arguments are the URL and the table's name. It uses only what pytikv 0.7.0 has too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import functools

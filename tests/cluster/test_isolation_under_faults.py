@@ -175,6 +175,7 @@ def test_transactions_stay_isolated_and_a_watch_delivers_exactly_the_commits(rea
     record_property("one-line calls", dict(Counter(call.status.value for call in run.one_line_calls.history)))
     shared = [keys for keys in by_start.values() if len(keys.keys() & ONE_LINE_KEYS) > 1]
     record_property("shared commits", len(shared))
+    assert shared, "no one-line writes have shared a commit"
 
     ordered, unordered = ([(c.commit_ts, c.start_ts, c.key, c.value) for c in run.changes[o]] for o in (True, False))
     assert ordered == commits
