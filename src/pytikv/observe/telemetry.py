@@ -181,6 +181,32 @@ class CallRecord:
             self.attributes.update(facts)
 
 
+class SharedRecord(CallRecord):
+    """Collects the steps of a task that works for several calls. Sinks see them only in the records of these calls."""
+
+    def step(
+        self, kind: str, name: str, began: float, ended: float, status: str = "ok", store: str = "", detail: Any = None
+    ) -> None:
+        if len(self.steps) < MAX_STEPS:
+            self.steps = [*self.steps, CallStep(kind, name, began, ended, status, store, detail)]
+
+    def report(self) -> None:
+        """Add the steps so far to the record of the current call."""
+        if (record := _current.get()) is not None:
+            for step in self.steps:
+                record.step(*step)
+
+
+def share_record() -> SharedRecord | None:
+    """Replace the current task's record by a shared one, and return that. Return None if calls are not recorded."""
+    record = _current.get()
+    if record is None:
+        return None
+    shared = SharedRecord(record.telemetry, record.method, record.began, record.parent, record.context)
+    _current.set(shared)
+    return shared
+
+
 RUN: Final = "txn_run"
 ATTEMPT: Final = "txn_attempt"
 

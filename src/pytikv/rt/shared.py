@@ -253,6 +253,7 @@ class Combiner[Item, Result]:
         self._has_threads = rt.exclusive_connections
         self._is_busy = False
         """Whether the last batch came from several tasks."""
+        self._is_closed = False
         self._timer = LazyTimer(rt, self._expire)
 
     @property
@@ -295,8 +296,10 @@ class Combiner[Item, Result]:
             raise
 
     def close(self) -> None:
-        """Stop the timer, which stays armed after the last wait. Call this when `flush` no longer waits."""
-        self._timer.cancel()
+        """Stop the timer, which otherwise stays armed after the last wait. Present callers keep their deadlines."""
+        self._is_closed = True
+        if self._leader is None:
+            self._timer.cancel()
 
     def _queue(self, item: Item, deadline: float) -> Any:
         """Let an item wait for a leader, and return its turn."""
@@ -378,3 +381,5 @@ class Combiner[Item, Result]:
         # A leader whose turn is done was told already, or is leaving and passes the lead on by itself.
         if is_due and not leader.done():
             leader.set_result(_LEAD)
+        elif leader is None and self._is_closed:
+            self._timer.cancel()

@@ -95,6 +95,7 @@ class BatchStream(StreamSink):
         "_next",
         "_owner",
         "_write",
+        "batches",
         "closed",
         "deframer",
         "partners",
@@ -128,6 +129,8 @@ class BatchStream(StreamSink):
         """The later deadlines that `expire` has given to pending commands."""
         self.posted = 0
         """How many of the pending commands are posted."""
+        self.batches = 0
+        """How many of them are batches, whose members are pending too."""
         self.closed = False
 
     # --- sending ----------------------------------------------------------------------------------------------------
@@ -145,9 +148,9 @@ class BatchStream(StreamSink):
         self.queued[ident] = envelope.entry_head(slot, len(request)), request
         return ident
 
-    def queue_again(self, ident: bytes, command: Queued) -> None:
+    def send_alone(self, ident: bytes, command: Queued) -> None:
         """Send a pending command after all, because the batch that replaced it has had no effect on it."""
-        self.queued[ident] = command
+        self._send(list(command), [ident])
         self._owner.flush()
 
     def _set_high(self, number: int) -> None:

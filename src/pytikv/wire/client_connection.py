@@ -128,10 +128,14 @@ class ClientConnection(ConnectionHandler):
 
     @property
     def in_flight(self) -> int:
-        """The number of unfinished calls and commands, without posted commands."""
+        """The number of unfinished calls and commands for which a caller waits."""
         batch = self._batch
-        count = len(self._calls) + (len(batch.pending) - batch.posted if batch is not None else 0)
-        return count if not self._retired else count + sum(len(old.pending) - old.posted for old in self._retired)
+        count = len(self._calls)
+        if batch is not None:
+            count += len(batch.pending) - batch.posted - batch.batches
+        for old in self._retired:
+            count += len(old.pending) - old.posted - old.batches
+        return count
 
     @property
     def heard_at(self) -> float:

@@ -38,10 +38,11 @@ class Commands(Protocol):
 
     queued: dict[bytes, Queued]
     pending: dict[bytes, Any]
+    batches: int
 
     def submit(self, slot: int, request: bytes, future: Any, deadline: float, leeway: Leeway = None) -> bytes: ...
 
-    def queue_again(self, ident: bytes, command: Queued) -> None: ...
+    def send_alone(self, ident: bytes, command: Queued) -> None: ...
 
     def fail(self, ident: bytes, error: RpcError) -> None: ...
 
@@ -55,24 +56,27 @@ class _Members:
         self._stream = stream
         self._split = batch.split
         self._commands = commands
+        stream.batches += 1
 
     def done(self) -> bool:
         return False
 
     def set_result(self, data: bytes, /) -> None:
+        self._stream.batches -= 1
         pending = self._stream.pending
         for ident, response in zip(self._commands, self._split(data), strict=True):
             # The member's caller may have been cancelled, or have run out of time.
             if ident not in pending:
                 continue
             if response is None:
-                self._stream.queue_again(ident, self._commands[ident])
+                self._stream.send_alone(ident, self._commands[ident])
                 continue
             future = pending.pop(ident)[0]
             if not future.done():
                 future.set_result(response)
 
     def set_exception(self, error: RpcError, /) -> None:
+        self._stream.batches -= 1
         for ident in self._commands:
             self._stream.fail(ident, error)
 

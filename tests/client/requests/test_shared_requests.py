@@ -174,6 +174,15 @@ async def test_each_member_keeps_its_deadline(sim, tap):
 
 
 @in_simulation
+async def test_close_does_not_wait_for_a_batch_whose_callers_have_gone(sim, tap):
+    kv = await raw(sim, tap)
+    tap.faults["RawBatchGet"] = lambda _: None
+    with pytest.raises(TimeoutError):
+        await sim.rt.with_deadline(sim.rt.gather(*map(kv.get, KEYS)), sim.rt.now() + 0.1)
+    assert await sim.seconds_of(kv.close()) < 0.1
+
+
+@in_simulation
 async def test_an_error_without_a_key_is_found_by_asking_alone(sim, tap):
     kv = await raw(sim, tap)
     await kv.put(b"a", b"1")
@@ -198,6 +207,17 @@ async def test_one_line_reads_share_a_request(sim, tap):
     db = await busy(sim, tap)
     assert await sim.rt.gather(*map(db.get, [*KEYS, b"empty", b"missing"])) == [*KEYS, b"", None]
     assert tap.names() == {"KvBatchGet": 1}
+
+
+@in_simulation
+async def test_each_member_has_the_time_of_the_store(sim, tap, recorder):
+    db = await busy(sim, tap)
+    details = kvrpcpb.ExecDetailsV2(time_detail_v2=kvrpcpb.TimeDetailV2(total_rpc_wall_time_ns=500_000))
+    tap.faults["KvBatchGet"] = lambda data: data + kvrpcpb.BatchGetResponse(exec_details_v2=details).SerializeToString()
+    recorder.clear()
+    assert await sim.rt.gather(*map(db.get, [KEYS[0], b"empty", b"missing"])) == [KEYS[0], b"", None]
+    responses = [kvrpcpb.GetResponse.FromString(step.detail[1]) for _, step in recorder.steps if step.name == "KvGet"]
+    assert [one.exec_details_v2.time_detail_v2.total_rpc_wall_time_ns for one in responses] == [500_000] * 3
 
 
 @in_simulation

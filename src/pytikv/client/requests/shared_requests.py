@@ -70,10 +70,14 @@ def _split_reads(rpc: Rpc, keys: Sequence[bytes], data: bytes) -> Sequence[bytes
     if rpc is KV_BATCH_GET and response.HasField("error"):
         return alone
 
-    found: dict[bytes, bytes | None] = dict.fromkeys(keys, encode_found(None))
+    # Profiles and traces need the store's time for each member.
+    details = b""
+    if rpc is KV_BATCH_GET and response.HasField("exec_details_v2"):
+        details = kvrpcpb.GetResponse(exec_details_v2=response.exec_details_v2).SerializeToString()
+    found: dict[bytes, bytes | None] = dict.fromkeys(keys, encode_found(None) + details)
     for pair in response.pairs:
         if not pair.HasField("error"):
-            found[pair.key] = encode_found(pair.value)
+            found[pair.key] = encode_found(pair.value) + details
         elif (failed_key := pair.key or pair.error.locked.key) in found:
             found[failed_key] = None
         else:

@@ -98,7 +98,15 @@ async def test_deadlines_traces_and_records_do_not_prevent_sharing(sim, tap, rec
     commits = [record for record in recorder.ended if record.method == "txn_commit"]
     assert [record.attributes["outcome"] for record in commits] == ["applied"] * 6
     steps = [(step.kind, step.name) for record in commits for step in record.steps]
-    assert (steps.count(("phase", "prewrite")), steps.count(("rpc", "KvPrewrite"))) == (6, 2)
+    assert (steps.count(("phase", "prewrite")), steps.count(("rpc", "KvPrewrite"))) == (6, 6)
+
+
+@in_simulation
+async def test_a_write_never_gets_the_rpc_timeout_of_another(sim, tap):
+    db = await busy(sim, tap)
+    impatient = db.with_options(rpc_timeout=0.05)
+    await sim.rt.gather(impatient.put(b"other", b"1"), *(db.put(key, b"1") for key in KEYS))
+    assert sizes(tap) == [1, len(KEYS)]
 
 
 @in_simulation

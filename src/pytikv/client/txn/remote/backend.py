@@ -244,7 +244,9 @@ class RemoteTxn(RemoteView):
         whose = current_context()
         if not self.shares_requests or (whose is not None and whose.user_token is not None):
             return None
-        return self._sharing_key(region.leader, NO_EXTRA if context is DEFAULT_CONTEXT else self._extra(context))
+        extra = NO_EXTRA if context is DEFAULT_CONTEXT else self._extra(context)
+        # A group's attempts have the time limit of its first member.
+        return self._sharing_key(region.leader, extra), self.config.rpc_timeout
 
     def can_send_at_once(self, region: Any) -> bool:
         store, guards = region.leader.store, self._cluster.guards

@@ -45,6 +45,7 @@ from pytikv.errors import (
     TikvError,
     TransactionAborted,
 )
+from pytikv.observe.telemetry import SharedRecord, share_record
 from pytikv.rt.interface import Future, wake
 from pytikv.rt.timers import LazyTimer
 from pytikv.rt.tracebacks import bare_copy
@@ -75,6 +76,7 @@ class Group:
     params: CommitParams
     outcome = Outcome.UNDETERMINED
     commit_ts: Timestamp | None = None
+    record: SharedRecord | None = None
     _cause: TikvError | None = None
     """Why the outcome is unknown."""
 
@@ -88,13 +90,14 @@ class Group:
         self.size = 0
 
     def start(self) -> None:
-        """Run the group in a task. It keeps the context and the record of the calling member, but not its deadline."""
+        """Run the group in a task. It keeps the context of the calling member, but not its deadline."""
         timer = LazyTimer(self._backend.rt, self._expire)
         timer.want(min([member.end for member in self.waiting]))
         commit = on_behalf(self._commit)
 
         async def run() -> None:
             forget_ambient()
+            self.record = share_record()
             try:
                 await uncounted(commit())
             finally:
@@ -239,6 +242,8 @@ class SharedCommits:
                 await turn
         finally:
             del group.waiting[member]
+            if group.record is not None:
+                group.record.report()
         if member.group is not None and group.outcome is not Outcome.APPLIED:
             raise group.error_for(member)
 
