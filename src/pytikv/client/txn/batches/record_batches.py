@@ -63,7 +63,7 @@ _LOST_COMMITS: Final = 5
 _ROOM: Final = 0.75  # share of a prewrite request; the encoding of keys needs the rest
 _KNOWN: Final = 3
 _SHARED: Final[Slot[Counter[_TableId]]] = Slot()
-_OPTIONS: Final = {"causal": True, "isolation": "SI"}
+_OPTIONS: Final[dict[str, Any]] = {"causal": True, "isolation": "SI"}
 _REFUSALS: Final = (KeyExists, InvalidArgument, TransactionTooLarge)
 
 Item = tuple[str, Any]
@@ -472,7 +472,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
 
         for lost in range(_LOST_COMMITS):
             try:
-                has_released = await run_escalating(self._db, attempt, has_many_rows=False, **_OPTIONS)
+                has_released = await run_escalating(self._db, attempt, **_OPTIONS)
             except CommitUndetermined:
                 self._lost.update(operation.place for operation in operations)
                 for writer, (rows, _) in tables.items():

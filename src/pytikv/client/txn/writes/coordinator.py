@@ -15,7 +15,7 @@ from pytikv.calls.current import deadline, end_of_call
 from pytikv.client.connections import backoff
 from pytikv.client.connections.rpcs import KV_PESSIMISTIC_LOCK
 from pytikv.client.regions.features import Feature
-from pytikv.client.requests.call import Call
+from pytikv.client.requests.call import Call, FailedAttempt
 from pytikv.client.requests.shared_requests import MAX_SHARED_BYTES
 from pytikv.client.txn.backend.interface import FastWrites, RequestContext, TxnBackend
 from pytikv.client.txn.backend.key_batches import for_each_batch
@@ -215,7 +215,7 @@ class CommitCoordinator:
         except TikvError as error:
             error.outcome = _NOT_APPLIED
             raise
-        result = None
+        result: Timestamp | FailedAttempt | None = None
         region = fast.write_region(mutations[0][0], mutations[-1][0] + b"\x00")
         if region is not None:
             began = backend.rt.now()
