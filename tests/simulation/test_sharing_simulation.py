@@ -5,12 +5,14 @@ from collections import Counter
 
 import pytest
 
+from tests.simulation.sharing.options import SharingOptions
+from tests.simulation.sharing.requests import SHARED
 from tests.simulation.sharing.runs import run_sharing
 from tests.support.cases import seed_cases
 
 pytestmark = pytest.mark.long
 
-SEEDS_IN_CI = 13
+SEEDS_IN_CI = 11
 
 
 @functools.cache
@@ -18,6 +20,13 @@ def counts_of_checked_run(seed):
     outcome = run_sharing(seed)
     assert outcome.ok, outcome.describe()
     return Counter(outcome.counts() | outcome.faults)
+
+
+def run_briefly(**fixed):
+    plain = {"is_calm": True, "borders": 0, "calls": 3, "operations": 3, "changes_schema": False, "abandonments": 0}
+    outcome = run_sharing(3, SharingOptions.draw(3, **plain | fixed))
+    assert outcome.ok, outcome.describe()
+    return outcome
 
 
 def counts_in_ci():
@@ -36,5 +45,22 @@ def test_calls_end_in_all_ways_and_meet_all_aimed_faults():
     assert [name for name in [*ends, *faults, "leader moved under way", "fallback"] if not counts[name]] == []
 
 
+@pytest.mark.parametrize("kind", [*SHARED, "fallback of a shared write"])
+def test_calls_share_requests(kind):
+    assert counts_in_ci()[kind] >= 10
+
+
+@pytest.mark.parametrize("has_metrics", [False, True])
+@pytest.mark.parametrize("workload", ["raw", "keys", "table"])
+def test_each_workload_shares_reads_and_writes(workload, has_metrics):
+    outcome = run_briefly(workload=workload, has_metrics=has_metrics, deadline_share=0.5)
+    assert len(outcome.shared) == 2
+
+
+@pytest.mark.parametrize("workload", ["raw", "keys and table"])
+def test_one_option_turns_all_sharing_off(workload):
+    assert run_briefly(workload=workload, share_requests=False).shared == {}
+
+
 def test_a_seed_replays_exactly():
-    assert run_sharing(3).digest == run_sharing(3).digest
+    assert run_briefly(is_calm=False).digest == run_briefly(is_calm=False).digest

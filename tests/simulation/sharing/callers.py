@@ -31,6 +31,7 @@ from pytikv.testing.sim import SimRuntime
 from tests.simulation.sharing.options import SharingOptions
 
 TIMEOUT_S: Final = 2.0
+RPC_TIMEOUT_S: Final = 1.0
 _TOKEN: Final = re.compile(rb"@(\d+)@")
 _WAVE_S: Final = 0.25
 _QUICK_S: Final = 0.15
@@ -121,13 +122,17 @@ class Calls:
 def broken_rules(call: Call, seconds: float, options: SharingOptions, *, is_closed: bool) -> Iterator[str]:
     """Yield the rules that a call has broken, which returned or raised a TikvError after `seconds`."""
     error, limit_s = call.error, TIMEOUT_S if call.limit_s is None else call.limit_s
-    if call.limit_s is not None and seconds > call.limit_s + _GRACE_S + _ROUNDING_S:
+    is_late = seconds > limit_s + _GRACE_S + options.turn_s + _ROUNDING_S
+    # Closing stops the timer of the calls that wait for a timestamp.
+    if call.limit_s is not None and is_late and not is_closed:
         yield "ended after its deadline"
     # `timeout` limits each step of a call, and the start of its last attempt.
     if seconds > 5 * TIMEOUT_S:
         yield "ended long after its timeout"
+    # A raw write is not repeated after its request has timed out.
+    patience_s = min(limit_s, RPC_TIMEOUT_S) if options.workload == "raw" and call.is_write else limit_s
     is_timeout = isinstance(error, DeadlineExceeded | LockTimeout | CommitUndetermined)
-    if is_timeout and not is_closed and seconds < limit_s - _EARLY_S:
+    if is_timeout and not is_closed and seconds < patience_s - _EARLY_S - 3 * options.turn_s:
         yield "timed out before its deadline"
     if isinstance(error, ClientClosed) and not is_closed:
         yield "found an open client closed"
@@ -177,6 +182,9 @@ class Callers:
     async def _close_early(self) -> None:
         wave = self._rng.randrange(self._options.calls // 2, self._options.calls)
         await self._rt.sleep(wave * _WAVE_S + self._some_round_trips())
+        if self._rng.random() < 0.5:
+            await self._next_wave()
+            await self._next_timestamp()
         await self._close()
 
     async def _close(self) -> None:
@@ -249,11 +257,15 @@ class Callers:
         elif how == "end of another call":
             self._at_next_end.append(cancel)
         else:
-            if how == "timestamp" and self._options.workload != "raw":
-                # This usually comes in the same response of PD as the timestamp of the call.
-                with contextlib.suppress(TikvError):
-                    await self._client.current_timestamp()
+            if how == "timestamp":
+                await self._next_timestamp()
             cancel()
+
+    async def _next_timestamp(self) -> None:
+        """Wait for the response of PD that gives their timestamps to the calls that begin now."""
+        if self._options.workload != "raw":
+            with contextlib.suppress(TikvError):
+                await self._client.current_timestamp()
 
 
 def counts_of(calls: Collection[Call]) -> dict[str, int]:

@@ -40,7 +40,7 @@ class SharingOptions(TxnRunOptions):
     context_share: float = 0.0
     """The share of calls with another priority, which must not share a request with the others."""
     aimed_fault_share: float = 0.1
-    """The share of the busy client's messages that a fault hits."""
+    """The share of the messages with a shared request that a fault hits."""
     fallback_share: float = 0.1
     """The share of the busy client's 1PC requests that fall back to 2PC."""
     abandonments: int = 1
@@ -48,7 +48,15 @@ class SharingOptions(TxnRunOptions):
     changes_schema: bool = False
     closes_early: bool = False
     """Whether the busy client is closed while calls are running."""
+    pauses_after_refusal: bool = False
+    """Whether commits go alone for a while after a refused group, as they usually do. Such a run has few groups."""
+    turn_delays: float = 1.0
+    """The length of a turn of the busy client's event loop, in units of `max_delay_seconds`. 0: turns take no time."""
     retry_lost_writes: bool = False
+
+    @property
+    def turn_s(self) -> float:
+        return self.turn_delays * self.max_delay_seconds
 
     @classmethod
     def draw(cls, seed: int, **fixed: Any) -> SharingOptions:
@@ -64,7 +72,7 @@ class SharingOptions(TxnRunOptions):
             "deadline_share": rng.choice([0.0, 0.2, 0.6]),
             "cancelled_share": rng.choice([0.0, 0.1, 0.3]),
             "context_share": rng.choice([0.0, 0.2]),
-            "aimed_fault_share": rng.choice([0.0, 0.05, 0.2]),
+            "aimed_fault_share": rng.choice([0.0, 0.15, 0.4]),
             "fallback_share": rng.choice([0.0, 0.1, 0.4]),
             "abandonments": rng.choice([0, 1, 2]),
             "changes_schema": rng.random() < 0.5,
@@ -79,6 +87,8 @@ class SharingOptions(TxnRunOptions):
             "max_delay_seconds": rng.choice([0.002, 0.02, 0.05]),
             "disk_seconds": rng.choice([0.001, 0.02]),
             "fault_every_seconds": rng.choice([0.4, 1.5]),
+            "turn_delays": rng.choice([0.0, 1.0, 2.0, 2.0]),
+            "pauses_after_refusal": rng.random() < 0.2,
             # The calls of the busy client use only the registers.
             "weights": (1, 8, 1),
             "gc": False,

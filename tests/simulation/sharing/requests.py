@@ -31,6 +31,8 @@ _AIMED_AT: Final = ("RawGet", "RawPut", "RawBatchGet", "RawBatchPut", "Get", "Ba
 _LATE_S: Final = (0.05, 0.5, 1.5, 2.5)
 LATEST_S: Final = max(_LATE_S)
 _MOVE_S: Final = 0.1
+_LONE_FACTOR: Final = 0.1
+"""Messages without a shared request are hit less often, or the calls would drift too far apart to share."""
 
 
 class Requests:
@@ -57,14 +59,15 @@ class Requests:
         if SOURCE.encode() not in message:
             execute(message)
             return
-        batch, keys = tikvpb.BatchCommandsRequest.FromString(message), []
+        batch, keys, shared_before = tikvpb.BatchCommandsRequest.FromString(message), [], self.shared.total()
         for command in batch.requests:
             name = command.WhichOneof("cmd")
             if name in _AIMED_AT and SOURCE in (request := getattr(command, name)).context.request_source:
                 self._note(name, request)
                 keys += _keys_of(name, request)
         message = batch.SerializeToString()
-        if keys and self._run.has_faults and self._rng.random() < self._run.options.aimed_fault_share:
+        share = self._run.options.aimed_fault_share * (1 if self.shared.total() > shared_before else _LONE_FACTOR)
+        if keys and self._run.has_faults and self._rng.random() < share:
             self._run.nemesis.count(self._strike(rt, self._rng.choice(keys), lambda: execute(message)))
         else:
             execute(message)
@@ -93,6 +96,8 @@ class Requests:
             self._run.problems.append(f"a prewrite has a key twice: {keys}")
         numbers = {number for mutation in request.mutations for number in self._check_write(request, mutation.value)}
         self.shared[WRITES] += len(numbers) > 1
+        if request.try_one_pc and self._run.outlasts_catalog(request):
+            self._run.problems.append(f"the calls {sorted(numbers)} may commit after their catalog's lease has ended")
         if request.try_one_pc and self._rng.random() < self._run.options.fallback_share:
             # The effect is that of a reader that has pushed the store's max_ts beyond the limit.
             request.max_commit_ts = request.start_version

@@ -4,26 +4,30 @@ import contextlib
 import dataclasses
 import itertools
 import json
+import math
 import random
 from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from typing import Any, Final
+from unittest import mock
 
 from prometheus_client import CollectorRegistry
 
 from pytikv import metrics
+from pytikv.client.txn.writes import shared_commits
 from pytikv.codec import memcomparable
 from pytikv.errors import TikvError
+from pytikv.model.schema.catalog import leases
 from pytikv.server.engine.interface import CF_LOCK
 from pytikv.server.mvcc.records import decode_lock
 from pytikv.testing import linearizability
 from pytikv.testing.history import History
-from pytikv.testing.sim import SimRuntime
+from pytikv.testing.sim import SimRuntime, World
 from tests.simulation.cluster_simulation import ClusterRawRun, ClusterTxnRun
 from tests.simulation.late_requests import LateRequests
 from tests.simulation.raw_simulation import _KEYSPACE_PREFIX, RawRun
-from tests.simulation.sharing.callers import TIMEOUT_S, Call, Callers, Calls, counts_of
+from tests.simulation.sharing.callers import RPC_TIMEOUT_S, TIMEOUT_S, Call, Callers, Calls, counts_of
 from tests.simulation.sharing.one_line_calls import OneLineCalls
 from tests.simulation.sharing.options import SharingOptions
 from tests.simulation.sharing.raw_calls import RawCalls, RawDisk
@@ -38,6 +42,8 @@ _SHOWN: Final = 6
 _ABANDONED_SHARE: Final = 0.3
 _LONGEST_HOLD_S: Final = 0.5
 _TRIES: Final = 20
+_SHORT_LEASE_S: Final = 0.4
+"""With this lease of the catalog, a whole schema change can pass while a request is late."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -77,6 +83,8 @@ class _SharingRun(SimulatedRun):
         super().__init__(seed, options)
         self.problems: list[str] = []
         self.requests = Requests(self)
+        if options.turn_s:
+            _work_in_turns(self.world, options.turn_s)
 
     @abstractmethod
     def border_at(self, wire_key: bytes) -> bytes:
@@ -105,7 +113,14 @@ class _SharingRun(SimulatedRun):
         return BUSY in self.running
 
     def outcome(self) -> SharingOutcome:
-        with self.requests.observed(), _metrics() if self.options.has_metrics else contextlib.nullcontext():
+        with contextlib.ExitStack() as stack:
+            stack.enter_context(self.requests.observed())
+            if self.options.has_metrics:
+                stack.enter_context(_metrics())
+            if self.options.changes_schema:
+                stack.enter_context(mock.patch.object(leases, "LEASE_S", _SHORT_LEASE_S))
+            if not self.options.pauses_after_refusal:
+                stack.enter_context(mock.patch.object(shared_commits, "_PAUSE_FACTOR", 0))
             error = self.play()
         problems = self.problems + (self.judge() if error is None else [])
         shared = dict(+self.requests.shared)
@@ -126,12 +141,49 @@ class _SharingRun(SimulatedRun):
             return
         # The default is left to the client.
         alone = {} if self.options.share_requests else {"share_requests": False}
-        client = await self.connect(rt, request_source=SOURCE, timeout=TIMEOUT_S, **alone)
+        close_runtime = _track_spawned_tasks(rt)
+        client = await self.connect(rt, request_source=SOURCE, timeout=TIMEOUT_S, rpc_timeout=RPC_TIMEOUT_S, **alone)
+        # Without faults, the client must finish its background work by itself.
+        if not self.options.is_calm:
+            client._connection.close_runtime = close_runtime
         callers = Callers(rt, client, rng, self.options, self.calls, self.work.draw, self.problems)
         await callers.run(*self.beside_calls(rt, client, rng))
         # Cancelled tasks need a step to end.
-        await rt.sleep(1e-6)
+        await rt.sleep(1e-3)
         self.check_closed(rt)
+
+
+def _work_in_turns(world: World, turn_s: float) -> None:
+    """Let the busy client take its messages and timers only once in `turn_s`, as a busy event loop does.
+
+    Otherwise no two responses would arrive together, and only calls that began together would share a request.
+    """
+    at = world.at
+
+    def at_next_turn(when: float, rt: SimRuntime, callback: Callable[[], None], label: str = "") -> None:
+        if rt.name == BUSY:
+            # A sleep of no time ends in the same turn, in spite of rounding errors.
+            when = max(when, math.ceil(when / turn_s - 1e-4) * turn_s)
+        at(when, rt, callback, label)
+
+    world.at = at_next_turn
+
+
+def _track_spawned_tasks(rt: SimRuntime) -> Callable[[], Awaitable[None]]:
+    """Return a function that cancels the background tasks of a process, as an asyncio client does when it closes."""
+    spawned, spawn = [], rt.spawn
+
+    def tracked(coroutine: Any, *, name: str) -> Any:
+        spawned.append(spawn(coroutine, name=name))
+        return spawned[-1]
+
+    async def close() -> None:
+        running = [task for task in spawned if task.cancel()]
+        while not all(task.done() for task in running):
+            await rt.sleep(0)
+
+    rt.spawn = tracked
+    return close
 
 
 @contextlib.contextmanager
@@ -219,6 +271,14 @@ class _TxnRun(_SharingRun, TxnRun):
 
     def is_subject(self, wire_key: bytes) -> bool:
         return self.work.is_subject(self.codec.decode_key(wire_key))
+
+    def outlasts_catalog(self, prewrite: Any) -> bool:
+        """Return True if a prewrite of rows allows a commit later than any lease of the catalog that exists now."""
+        has_rows = any(self.work.is_row(self.codec.decode_key(mutation.key)) for mutation in prewrite.mutations)
+        # After a restart, PD knows its last timestamp only when it has issued one.
+        issued_ts = self.last_issued_ts() or 0
+        is_known = issued_ts >= max(self.requests.prewrites)
+        return has_rows and is_known and not 0 < prewrite.max_commit_ts <= issued_ts + leases.lease()
 
     def client_options(self) -> dict[str, Any]:
         # Every other run has the default isolation, in which one-line calls by key share too.
