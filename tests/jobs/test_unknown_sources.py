@@ -1,9 +1,12 @@
 """A worker is refused if it or the caller does not know which source of the job's modules it runs."""
 
 import importlib
+import os
+import pickle
 import subprocess
 import sys
 import types
+import warnings
 
 import pytest
 
@@ -78,6 +81,78 @@ def test_a_function_of_a_session_must_be_sent_by_value(monkeypatch):
     assert CallerRelease([session.change], by_value=["job_session"]).warnings() == []
     with pytest.raises(InvalidArgument, match="move the job's functions and classes into a module"):
         CallerRelease([session.change]).require_same()
+
+
+@pytest.fixture
+def fork():
+    """Forks a worker, and returns a function that sends it one job and returns its refusal, or ""."""
+
+    def start():
+        jobs, answers = os.pipe(), os.pipe()
+        with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+            child = os.fork()
+        if not child:
+            try:
+                os.close(jobs[1])
+                with open(jobs[0], "rb") as file:
+                    pickle.load(file).require_same()
+            except Exception as error:
+                os.write(answers[1], repr(error).encode())
+            finally:
+                os._exit(0)
+        os.close(jobs[0])
+        os.close(answers[1])
+
+        def ask(of_caller):
+            with open(jobs[1], "wb") as file:
+                pickle.dump(of_caller, file)
+            os.waitpid(child, 0)
+            with open(answers[0]) as file:
+                return file.read()
+
+        return ask
+
+    return start
+
+
+@pytest.mark.process
+@posix_only("Windows has no fork")
+@pytest.mark.parametrize("is_session", [False, True])
+@pytest.mark.parametrize(
+    ("later", "changed"),
+    [
+        ("", None),
+        ("report = [X]", None),
+        ("_i = 'another cell'", None),
+        ("X = 22", "X"),
+        ("del X", None),
+        ("len = 5", "len"),
+        ("change.__code__ = (lambda row: 2).__code__", "change.__code__"),
+        ("Rule.BY = 22", "Rule.BY"),
+        ("Rule.__init__ = lambda self: None", "Rule.__init__"),
+        # The last function may get the address of the first.
+        ("def change(row): return 2\ndef change(row): return 3", "change"),
+    ],
+)
+def test_a_forked_worker_needs_no_source_of_what_it_has_inherited(
+    imported, fork, monkeypatch, is_session, later, changed
+):
+    if is_session:
+        monkeypatch.setitem(sys.modules, "job_cell", types.ModuleType("job_cell"))
+        exec(SOURCE, vars(sys.modules["job_cell"]))
+    else:
+        imported(SOURCE, True)
+    module = sys.modules["job_cell"]
+    exec("_i = 'a cell'\nclass Rule: BY = 1", vars(module))
+    # A pool forks its workers for its first task.
+    CallerRelease([module.change])
+    ask = fork()
+    exec(later, vars(module))
+    refusal = ask(CallerRelease([module.change]))
+    if changed is None:
+        assert refusal == ""
+    else:
+        assert f"job_cell.{changed} has changed since" in refusal
 
 
 SCRIPT = """

@@ -170,6 +170,28 @@ def test_an_import_within_a_function_of_a_package_is_followed(tmp_path, monkeypa
             of_caller.require_same()
 
 
+def test_a_file_of_pythons_own_installation_is_not_compared(monkeypatch):
+    # This module has the folder and the build flags, and `sys.stdlib_module_names` omits it.
+    name, path = "_sysconfigdata_job", os.path.join(os.path.dirname(os.__file__), "_sysconfigdata_job.py")
+    module = types.ModuleType(name)
+    module.__file__ = path
+    monkeypatch.setitem(sys.modules, name, module)
+    monkeypatch.setitem(IMPORT_LOG._imported, name, Imported(path, b"prefix = '/usr'"))
+    of_caller = CallerRelease([])
+    IMPORT_LOG._imported[name] = Imported(path, b"prefix = '/opt/conda'")
+    assert of_caller.warnings() == []
+
+
+def test_a_data_library_needs_the_callers_version_if_the_job_has_one_of_its_classes(monkeypatch):
+    numpy = pytest.importorskip("numpy")
+    with_array, without = CallerRelease([numpy.ndarray]), CallerRelease([numpy])
+    assert with_array.warnings() == []
+    monkeypatch.setattr(numpy, "__version__", "1.0")
+    assert without.warnings() == []
+    with pytest.raises(InvalidArgument, match=r"a worker has numpy 1\.0, but the caller has"):
+        with_array.require_same()
+
+
 def test_a_program_in_a_zip_archive_is_compared_too(tmp_path, monkeypatch):
     def start(name, number):
         with zipfile.ZipFile(tmp_path / name, "w") as archive:

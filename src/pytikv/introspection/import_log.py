@@ -5,10 +5,14 @@ it changes no import. It leaves out Python's own modules, and reads no file of a
 
 A module that was imported before the log began, or is installed, is read on demand. Its source is known only if the
 file provably has not changed since the import.
+
+Two tools load code that this entry does not see, so the log adopts their records. Dask imports uploaded files before a
+worker has imported pytikv, and IPython's autoreload patches a module without importing it.
 """
 
 import contextlib
 import importlib.machinery
+import importlib.util
 import itertools
 import os
 import sys
@@ -18,6 +22,8 @@ import zipimport
 from collections.abc import Sequence
 from io import FileIO
 from typing import Final, NamedTuple
+
+from pytikv.introspection.reloaders import Upload, autoreload_sources, call_after_each_cell, dask_uploads
 
 # The program's tests may mock `time.time`, `os.stat` and `open`, and must not see calls from an import.
 _wall_time: Final = time.time
@@ -37,6 +43,11 @@ class Imported(NamedTuple):
 def is_installed(path: object) -> bool:
     """Tell whether a file or folder belongs to an installed package."""
     return "site-packages" in str(path) or "dist-packages" in str(path)
+
+
+def _is_never_logged(name: str) -> bool:
+    package = name.partition(".")[0]
+    return package in sys.stdlib_module_names or package == "pytikv"
 
 
 def read_file(path: str) -> tuple[bytes, os.stat_result] | None:
@@ -84,6 +95,9 @@ class ImportLog:
         """The code of the modules whose import has started the log, by their paths."""
         self._replaced_at: dict[str, int] = {}
         """The serial number of the last import that replaced each module by another version."""
+        self._uploaded_once: set[str] = set()
+        """The files that Dask had written in only one version when the log began."""
+        self._seen_by_autoreload: dict[str, str] = {}
         self._serials = itertools.count(1)
         self._began_at = time.time()
         self._process_began_at = self._began_at - (_age_of_process_s() or 0)
@@ -99,6 +113,34 @@ class ImportLog:
                 # An ordinary access would load a lazy module.
                 with contextlib.suppress(Exception):
                     self._note_file(name, object.__getattribute__(module, "__file__"))
+        self._adopt_uploads(dask_uploads())
+        call_after_each_cell(self.follow_autoreload)
+
+    def _adopt_uploads(self, uploads: Sequence[Upload]) -> None:
+        """Log the modules that Dask has loaded, in their order."""
+        contents: dict[str, set[bytes]] = {}
+        for path, content, is_loaded in uploads:
+            name, suffix = os.path.splitext(os.path.basename(path))
+            if is_loaded and suffix == ".py":
+                self._add(name, path, content, is_reload=path in contents)
+            contents.setdefault(path, set()).add(content)
+        # Of a second version of an archive, Dask reloads only the top-level modules.
+        self._uploaded_once = {path for path, versions in contents.items() if len(versions) == 1}
+
+    def follow_autoreload(self) -> None:
+        """Log the patches that IPython's autoreload has applied since the last call."""
+        for name, text in autoreload_sources().items():
+            earlier = self._seen_by_autoreload.get(name)
+            self._seen_by_autoreload[name] = text
+            if text == earlier or _is_never_logged(name):
+                continue
+            # No failure of the log may disturb the session.
+            with contextlib.suppress(Exception):
+                # This also reads a module that is older than the log, before the user edits it.
+                known = self.get(name, object.__getattribute__(sys.modules[name], "__file__"))
+                # If the file was edited before autoreload first read it, the module still lacks that edit.
+                if known is not None and importlib.util.decode_source(known.source) == earlier:
+                    self.add(name, known.path, text.encode())
 
     def _note_file(self, package: str, path: str) -> None:
         self._package_files.setdefault(package, (path, _stat(path)))
@@ -106,7 +148,7 @@ class ImportLog:
     def find_spec(self, fullname: str, path: Sequence[str] | None = None, target: object = None) -> None:
         """Read the file that is about to be imported, and leave the import to the other finders."""
         package = fullname.partition(".")[0]
-        if package in sys.stdlib_module_names or package == "pytikv" or is_installed(path):
+        if _is_never_logged(package) or is_installed(path):
             return
         if package not in sys.modules and package not in self._package_imported_at:
             self._package_imported_at[package] = _wall_time() - _FILE_CLOCK_LAG_S
@@ -121,8 +163,11 @@ class ImportLog:
 
     def add(self, name: str, path: str, source: bytes) -> None:
         """Note that a module is about to run."""
+        self._add(name, path, source, is_reload=name in sys.modules)
+
+    def _add(self, name: str, path: str, source: bytes, *, is_reload: bool) -> None:
         earlier = self._imported.get(name)
-        is_other = name in sys.modules if earlier is None else earlier.source != source
+        is_other = is_reload if earlier is None else earlier.source != source
         serial = next(self._serials)
         self._imported[name] = Imported(path, source, serial)
         if is_other:
@@ -137,7 +182,8 @@ class ImportLog:
         if file is None:
             return None
         source, status = file
-        if not self._is_older_than_import(name, status) and not self._was_running(path, source):
+        is_unchanged = self._is_older_than_import(name, status) or self._is_only_upload(path, status)
+        if not is_unchanged and not self._was_running(path, source):
             return None
         known = self._imported[name] = Imported(path, source)
         return known
@@ -162,6 +208,11 @@ class ImportLog:
         package = name.partition(".")[0]
         earliest = self._package_imported_at.get(package, self._process_began_at)
         return self._changed_at(status) < earliest and not self._is_exchanged(package)
+
+    def _is_only_upload(self, path: str, status: os.stat_result) -> bool:
+        """Tell whether a file, or its archive, is the only version that Dask has ever written to its path."""
+        is_uploaded = any(f"{path}{os.sep}".startswith(f"{upload}{os.sep}") for upload in self._uploaded_once)
+        return is_uploaded and self._changed_at(status) < self._began_at
 
     def _is_exchanged(self, package: str) -> bool:
         """Tell whether a package's path leads to another file. A rollback may bring back files that are older."""

@@ -7,6 +7,7 @@ import hashlib
 import importlib.machinery
 import importlib.util
 import linecache
+import os
 import re
 import sys
 import types
@@ -20,6 +21,8 @@ UNKNOWN: Final = "unknown"
 MAX_PARSED_BYTES: Final = 300_000
 """Parsing a megabyte takes about a second. Further modules, and installed ones, are compared byte for byte."""
 _PARSED: Final = "syntax "
+_STANDARD_LIBRARY: Final = os.path.join(os.path.dirname(ast.__file__), "")
+"""This folder also has modules that `sys.stdlib_module_names` omits, such as the one with Python's build flags."""
 
 _IMPORT: Final = re.compile(r"\b(?:from[ \t]+([\w.]+)[ \t]+)?import\b[ \t]*(\((?:#.*|[^)#])*|[^\n;#]*)")
 _COMMENT: Final = re.compile(r"#.*")
@@ -28,7 +31,7 @@ _IMPORT_BY_NAME: Final = re.compile(r"\b(?:import_module|__import__|sys\.modules
 _QUOTED_NAME: Final = re.compile(r"""["']([\w.]+)(?=["'])""")
 
 
-def _namespace_of(name: str) -> dict[str, Any]:
+def namespace_of(name: str) -> dict[str, Any]:
     """Return the global names of a module, or nothing if it is not imported. A lazy module is not loaded."""
     module = sys.modules.get(name)
     return object.__getattribute__(module, "__dict__") if issubclass(type(module), types.ModuleType) else {}
@@ -37,14 +40,14 @@ def _namespace_of(name: str) -> dict[str, Any]:
 def file_of(name: str) -> str:
     """Return the file of a module without importing it, or "" if it has none."""
     if name in sys.modules:
-        return str(_namespace_of(name).get("__file__") or "")
+        return str(namespace_of(name).get("__file__") or "")
     spec = _spec_of(name)
     return (spec.origin or "") if spec else ""
 
 
 def _spec_of(name: str) -> importlib.machinery.ModuleSpec | None:
     if name in sys.modules:
-        return _namespace_of(name).get("__spec__")
+        return namespace_of(name).get("__spec__")
     package, _, last = name.rpartition(".")
     if not package:
         return importlib.machinery.PathFinder.find_spec(name)
@@ -60,8 +63,8 @@ def _is_of_program(name: str, packages: Collection[str]) -> bool:
     if package in packages:
         return True
     # A namespace package has folders, but no file.
-    place = file_of(name) or _namespace_of(name).get("__path__")
-    return bool(place) and not is_installed(place)
+    place = file_of(name) or namespace_of(name).get("__path__")
+    return bool(place) and not is_installed(place) and not str(place).startswith(_STANDARD_LIBRARY)
 
 
 def loaded_modules(packages: Collection[str]) -> list[str]:
@@ -168,7 +171,7 @@ def _syntax_digest(source: bytes) -> str:
 
 def _imports_of(name: str, imported: Imported) -> frozenset[str]:
     package = name if imported.path.endswith("__init__.py") else name.rpartition(".")[0]
-    return _imports(imported.source, _namespace_of(name).get("__package__") or package)
+    return _imports(imported.source, namespace_of(name).get("__package__") or package)
 
 
 @functools.lru_cache(maxsize=4096)

@@ -4,7 +4,8 @@ The caller sends a digest of the source of each of the application's modules, as
 There are two groups:
 
 - The *job's modules* define the functions and classes in its pickle, or are imported by those that do. The worker must
-  provably have the same source. If it has not imported such a module yet, the file that it would import counts.
+  provably have the same source. If it has not imported such a module yet, the file that it would import counts. If
+  the source is unknown, as that of a notebook is, the worker must have inherited the module through a fork.
 - The caller's *other modules* can affect a job too, for example by registering a callback. They are compared if the
   worker has imported them. If a function is sent by value, nothing tells what it uses, so their files count as well.
 
@@ -21,12 +22,14 @@ from pytikv._version import __version__
 from pytikv.errors import InvalidArgument
 from pytikv.introspection.functions import is_library
 from pytikv.introspection.import_log import IMPORT_LOG
+from pytikv.introspection.inherited_globals import changed_globals, mark_globals
 from pytikv.introspection.module_versions import (
     UNKNOWN,
     file_of,
     imports_beside,
     is_session,
     loaded_modules,
+    namespace_of,
     version_of,
     versions_of,
 )
@@ -43,12 +46,16 @@ _UNKNOWN_SOURCE: Final = (
 )
 _NO_SOURCE: Final = (
     "a worker may have another version of module {} than the caller, and there is no file to compare: move the job's "
-    "functions and classes into a module"
+    "functions and classes into a module, or run the job on a new pool that forks its workers"
 )
-_OTHER_PYTIKV: Final = "a worker has pytikv {}, but the caller has {}: install the same version for both"
+_CHANGED_SINCE_FORK: Final = (
+    "a worker may have another version of module {0} than the caller, because {0}.{1} has changed since the worker was "
+    "forked: create a new pool"
+)
+_OTHER_PACKAGE: Final = "a worker has {} {}, but the caller has {}: install the same version for both"
 
-_DATA_LIBRARIES: Final = ("cloudpickle", "numpy", "pandas", "polars", "pyarrow")
-"""Their objects are often in a job's pickle, and some of their files differ from one platform to the next."""
+_DATA_LIBRARIES: Final = ("numpy", "pandas", "polars", "pyarrow")
+"""Their objects are often in a pickle. Some of their files differ by platform, so only their versions are compared."""
 
 IMPORT_LOG.start()
 
@@ -65,14 +72,21 @@ class CallerRelease:
         tables = [one for one in pickled if hasattr(type(one), "_declaration_for_workers")]
         self._tables = [(table, table._declaration_for_workers()) for table in tables]
 
-        code = list(filter(_is_code_of_program, pickled))
+        code = list(filter(_is_compared_code, pickled))
         packages = {_module_of(one).partition(".")[0] for one in code}
+        self._library_versions = {name: _library_version(name) for name in _DATA_LIBRARIES if name in packages}
+        packages.difference_update(_DATA_LIBRARIES)
+        code = [one for one in code if not _is_within(_module_of(one), _DATA_LIBRARIES)]
+
+        IMPORT_LOG.follow_autoreload()
         sent = [one for one in code if _is_sent_by_value(one, by_value)]
         roots = set(map(_module_of, code))
         roots.update(one.__name__ for one in pickled if type(one) is types.ModuleType)
-        roots.update(*map(imports_beside, sent))
+        roots.update(*map(imports_beside, sent + list(filter(_is_function_of_session, code))))
         self._versions = versions_of([name for name in roots if not _is_within(name, by_value)], packages)
         self._sessions = set(filter(is_session, self._versions))
+        unknown = [name for name, version in self._versions.items() if version == UNKNOWN]
+        self._marks = {name: mark_globals(name, namespace_of(name)) for name in unknown}
         self.sources = list(filter(None, map(source_of, self._versions)))
         """The modules that a worker must load before it can unpickle the job."""
 
@@ -85,7 +99,10 @@ class CallerRelease:
         """In a worker, raise InvalidArgument if its tables or sources may differ from the caller's."""
         # Pickles hold the fields of options and queries by position, and each minor version may move them.
         if _minor_version(self._pytikv_version) != _minor_version(__version__):
-            raise InvalidArgument(_OTHER_PYTIKV.format(__version__, self._pytikv_version))
+            raise InvalidArgument(_OTHER_PACKAGE.format("pytikv", __version__, self._pytikv_version))
+        for library, version in self._library_versions.items():
+            if _library_version(library) != version:
+                raise InvalidArgument(_OTHER_PACKAGE.format(library, _library_version(library), version))
         for table, (name, digest) in self._tables:
             if table._declaration_for_workers() != (name, digest):
                 raise InvalidArgument(f"a worker has other fields or types for {name} than the caller: {_ADVICE}")
@@ -93,7 +110,9 @@ class CallerRelease:
         # A module that the worker lacks cannot run, so it needs no comparison in either group.
         for module, wanted in self._versions.items():
             own = version_of(module, like=wanted)
-            if own is not None and (own != wanted or own == UNKNOWN):
+            if own == wanted == UNKNOWN:
+                self._require_inherited(module)
+            elif own is not None and own != wanted:
                 raise self._refusal(module, wanted, own)
         # If neither knows its source, the worker has usually inherited the module. The job does not import it.
         for module, other in self._other_versions.items():
@@ -105,8 +124,16 @@ class CallerRelease:
         """Like `require_same`, but return the warnings that the caller should log."""
         self.require_same()
         if self._pytikv_version != __version__:
-            return [_OTHER_PYTIKV.format(__version__, self._pytikv_version)]
+            return [_OTHER_PACKAGE.format("pytikv", __version__, self._pytikv_version)]
         return []
+
+    def _require_inherited(self, module: str) -> None:
+        """In a worker, raise InvalidArgument unless a fork has given it the caller's present version of a module."""
+        changed = changed_globals(module, self._marks[module])
+        if changed is None:
+            raise self._refusal(module, UNKNOWN, UNKNOWN)
+        if changed:
+            raise InvalidArgument(_CHANGED_SINCE_FORK.format(module, changed[0]))
 
     def _can_affect_job(self, module: str) -> bool:
         """In a worker, return True if one of the caller's other modules must be compared."""
@@ -129,17 +156,22 @@ def _minor_version(version: str) -> list[str]:
     return version.split(".")[:2]
 
 
+def _library_version(name: str) -> str | None:
+    # The metadata may be that of a later installation.
+    return getattr(sys.modules.get(name), "__version__", None)
+
+
 def _module_of(code: Any) -> str:
     # multiprocessing gives the script another name in its workers.
     return "__main__" if code.__module__ == "__mp_main__" else str(code.__module__)
 
 
-def _is_code_of_program(value: Any) -> bool:
+def _is_compared_code(value: Any) -> bool:
     if not isinstance(value, (type, types.FunctionType, functools._lru_cache_wrapper)):
         return False
     # The program's function may be inside a library's decorator.
     is_own = not is_library(value) or not is_library(getattr(value, "__wrapped__", value))
-    return is_own and not _is_within(str(value.__module__), _DATA_LIBRARIES)
+    return is_own and not _is_within(str(value.__module__), ["cloudpickle"])
 
 
 def _is_sent_by_value(code: Any, by_value: Collection[str]) -> bool:
@@ -147,6 +179,10 @@ def _is_sent_by_value(code: Any, by_value: Collection[str]) -> bool:
     if not isinstance(code, types.FunctionType):
         return False
     return "<" in code.__qualname__ or _is_within(_module_of(code), by_value)
+
+
+def _is_function_of_session(code: Any) -> bool:
+    return isinstance(code, types.FunctionType) and is_session(_module_of(code))
 
 
 def _is_within(module: str, packages: Collection[str]) -> bool:
