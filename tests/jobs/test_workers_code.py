@@ -1,6 +1,7 @@
 """A worker runs a job only with the caller's source code."""
 
 import importlib
+import importlib.machinery
 import math
 import multiprocessing
 import os
@@ -168,6 +169,48 @@ def test_an_import_within_a_function_of_a_package_is_followed(tmp_path, monkeypa
         (package / "rates.py").write_text("BY = 22")
         with refused(module):
             of_caller.require_same()
+
+
+@pytest.fixture
+def editable(tmp_path, monkeypatch):
+    """A package that only an entry of `sys.meta_path` finds, as after `pip install -e`. Returns its folder."""
+
+    class Finder:
+        def find_spec(self, name, path=None, target=None):
+            return importlib.machinery.PathFinder.find_spec(name, [str(tmp_path)]) if name == "job_shop" else None
+
+    (tmp_path / "job_shop").mkdir()
+    for name in ("__init__.py", "rates.py"):
+        (tmp_path / "job_shop" / name).write_text("BY = 1")
+    monkeypatch.setattr(sys, "dont_write_bytecode", True)
+    monkeypatch.setattr(sys, "meta_path", [*sys.meta_path, Finder()])
+    # The files are older than their import.
+    monkeypatch.setitem(IMPORT_LOG._package_imported_at, "job_shop", math.inf)
+    with (
+        mock.patch.dict(sys.modules),
+        mock.patch.dict(IMPORT_LOG._imported),
+        mock.patch.dict(IMPORT_LOG._replaced_at),
+    ):
+        yield tmp_path / "job_shop"
+
+
+def test_a_worker_compares_the_files_of_an_editable_package_that_it_has_not_imported(editable):
+    of_caller = CallerRelease([importlib.import_module("job_shop.rates")])
+    del sys.modules["job_shop"], sys.modules["job_shop.rates"]
+    assert of_caller.warnings() == []
+    (editable / "rates.py").write_text("BY = 22")
+    with refused("job_shop.rates"):
+        of_caller.require_same()
+
+
+def test_the_reload_of_an_editable_package_is_logged(editable):
+    package = importlib.import_module("job_shop")
+    of_caller = CallerRelease([package])
+    (editable / "__init__.py").write_text("BY = 22")
+    assert of_caller.warnings() == []
+    importlib.reload(package)
+    with refused("job_shop than the caller: "):
+        of_caller.require_same()
 
 
 def test_a_file_of_pythons_own_installation_is_not_compared(monkeypatch):

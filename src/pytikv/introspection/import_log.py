@@ -155,6 +155,8 @@ class ImportLog:
         # No failure of the log may break the import.
         with contextlib.suppress(Exception):
             spec = importlib.machinery.PathFinder.find_spec(fullname, path)
+            # A module that another finder supplies is read on demand, and a reload would outdate that record.
+            spec = spec or getattr(target, "__spec__", None)
             if spec and spec.origin and fullname == package:
                 self._note_file(package, spec.origin)
             if spec and spec.origin and spec.origin.endswith(".py") and not is_installed(spec.origin):

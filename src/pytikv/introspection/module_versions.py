@@ -48,11 +48,25 @@ def file_of(name: str) -> str:
 def _spec_of(name: str) -> importlib.machinery.ModuleSpec | None:
     if name in sys.modules:
         return namespace_of(name).get("__spec__")
-    package, _, last = name.rpartition(".")
+    package = name.rpartition(".")[0]
     if not package:
-        return importlib.machinery.PathFinder.find_spec(name)
+        return _find_spec(name, None)
     folders = getattr(_spec_of(package), "submodule_search_locations", None)
-    return importlib.machinery.PathFinder.find_spec(last, list(folders)) if folders else None
+    return _find_spec(name, list(folders)) if folders else None
+
+
+def _find_spec(name: str, folders: list[str] | None) -> importlib.machinery.ModuleSpec | None:
+    """Ask the finders as an import would. An editable installation often brings its own."""
+    for finder in list(sys.meta_path):
+        # The log would take the question for an import.
+        if finder is IMPORT_LOG:
+            continue
+        # Given the full name of a namespace package, this finder would need the parent in `sys.modules`.
+        asked = name.rpartition(".")[2] if finder is importlib.machinery.PathFinder else name
+        with contextlib.suppress(Exception):
+            if spec := finder.find_spec(asked, folders):
+                return spec
+    return None
 
 
 def _is_of_program(name: str, packages: Collection[str]) -> bool:
