@@ -155,6 +155,16 @@ def test_a_forked_worker_needs_no_source_of_what_it_has_inherited(
         assert f"job_cell.{changed} has changed since" in refusal
 
 
+@pytest.mark.process
+@posix_only("Windows has no fork")
+def test_a_worker_may_be_forked_from_a_notebook_before_its_first_job(fork, monkeypatch):
+    notebook = types.ModuleType("__main__")
+    monkeypatch.setitem(sys.modules, "__main__", notebook)
+    exec(SOURCE, vars(notebook))
+    ask = fork()
+    assert ask(CallerRelease([notebook.change])) == ""
+
+
 SCRIPT = """
 import pathlib, sys, jobs_of_shop
 from pytikv.errors import InvalidArgument

@@ -23,6 +23,7 @@ from collections.abc import Sequence
 from io import FileIO
 from typing import Final, NamedTuple
 
+from pytikv.introspection.inherited_globals import mark_session
 from pytikv.introspection.reloaders import Upload, autoreload_sources, call_after_each_cell, dask_uploads
 
 # The program's tests may mock `time.time`, `os.stat` and `open`, and must not see calls from an import.
@@ -115,6 +116,8 @@ class ImportLog:
                     self._note_file(name, object.__getattribute__(module, "__file__"))
         self._adopt_uploads(dask_uploads())
         call_after_each_cell(self.follow_autoreload)
+        if hasattr(os, "register_at_fork"):
+            os.register_at_fork(before=mark_session)
 
     def _adopt_uploads(self, uploads: Sequence[Upload]) -> None:
         """Log the modules that Dask has loaded, in their order."""

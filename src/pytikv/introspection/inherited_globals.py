@@ -7,6 +7,7 @@ child inherits the marks together with the objects.
 import builtins
 import os
 import re
+import sys
 import types
 import uuid
 import weakref
@@ -18,16 +19,13 @@ _SET_BY_PYTHON: Final = re.compile(r"_+|_i+|__\w+__")
 
 
 class _Binding(NamedTuple):
-    value: Callable[[], object]
+    is_bound_to: Callable[[object], bool]
     mark: bytes
-
-    def has(self, value: object) -> bool:
-        # A weak reference gives None once its object is deleted.
-        return self.value() is value and not (value is None and isinstance(self.value, weakref.ref))
 
 
 class _Marked(NamedTuple):
     pid: int
+    """The process that has first marked the module."""
     bindings: dict[str, _Binding]
 
 
@@ -36,10 +34,17 @@ _marked: Final[dict[str, _Marked]] = {}
 
 def mark_globals(module: str, namespace: Mapping[str, object]) -> dict[str, bytes]:
     """Return the marks of a module's global names. Processes that are forked from now on inherit them."""
-    earlier = _marked[module].bindings if module in _marked else {}
+    pid, earlier = _marked.get(module) or _Marked(os.getpid(), {})
     bindings = {name: _binding(value, earlier.get(name)) for name, value in _bound_names(module, namespace)}
-    _marked[module] = _Marked(os.getpid(), bindings)
+    _marked[module] = _Marked(pid, bindings)
     return {name: binding.mark for name, binding in bindings.items()}
+
+
+def mark_session() -> None:
+    """Mark the globals of a notebook or another `__main__` without a file. Its pool may fork before the first job."""
+    namespace = getattr(sys.modules.get("__main__"), "__dict__", {})
+    if str(namespace.get("__file__", "<")).startswith("<"):
+        mark_globals("__main__", namespace)
 
 
 def changed_globals(module: str, marks: Mapping[str, bytes]) -> list[str] | None:
@@ -67,10 +72,20 @@ def _bound_names(module: str, namespace: Mapping[str, object], owner: str = "") 
 
 
 def _binding(value: object, earlier: _Binding | None) -> _Binding:
-    if earlier is not None and earlier.has(value):
+    if earlier is not None and earlier.is_bound_to(value):
         return earlier
-    # An id would not do, because a new object may get the address of a deleted one.
+    return _Binding(_identity_test(value), uuid.uuid4().bytes)
+
+
+def _identity_test(value: object) -> Callable[[object], bool]:
+    """Return a function that recognizes an object. If possible, it does not keep the object alive."""
+    if type(value) in (list, dict, set):
+        # These have no weak references and may be large. Their contents can change unnoticed in any case.
+        kind, address = type(value), id(value)
+        return lambda other: type(other) is kind and id(other) == address
+    # Otherwise an address would not do, because a new object may get that of a deleted one.
     try:
-        return _Binding(weakref.ref(value), uuid.uuid4().bytes)
+        reference = weakref.ref(value)
     except TypeError:
-        return _Binding(lambda: value, uuid.uuid4().bytes)
+        return lambda other: other is value
+    return lambda other: other is not None and other is reference()
