@@ -2,12 +2,14 @@
 
 import subprocess
 import sys
+import warnings
 from types import SimpleNamespace
 
 import pytest
 
 import pytikv
 from pytikv.client.txn.backend import background
+from pytikv.rt.caller import CallerRuntime
 from pytikv.settings.url import Target
 
 PROGRAM = """
@@ -71,3 +73,15 @@ def test_the_exit_waits_only_for_blocking_clients_of_a_cluster(monkeypatch):
         monkeypatch.setattr(background, "open_connections", lambda: connections)
         background._drain_at_exit()
         assert done == ["blocking"]
+
+
+def test_a_second_exit_hook_leaves_closed_runtimes_alone(monkeypatch):
+    # A worker that imports pytikv after its fork runs the exit handler first, and then multiprocessing's finalizer.
+    rt = CallerRuntime()
+    shared = {background.Background: background.Background(rt, 1)}
+    connection = SimpleNamespace(rt=rt, place=Target("tikv"), backend=SimpleNamespace(shared=shared))
+    monkeypatch.setattr(background, "open_connections", lambda: [connection])
+    rt.close()
+    with warnings.catch_warnings(record=True, action="always") as caught:
+        background._drain_at_exit()
+    assert caught == []

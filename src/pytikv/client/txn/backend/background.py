@@ -209,6 +209,9 @@ def _drain_at_exit() -> None:
         # Other threads may not use an embedded store any more (`rt.exit_guard`).
         if background is None or place.scheme == "embedded" or not isinstance(rt, CallerRuntime):
             continue
+        # A worker may get here a second time, after the exit handler has closed the runtimes.
+        if rt.is_closed:
+            continue
         deadline = min(deadline, rt.now() + EXIT_S)
         # The outer limit is for the jobs that `drain` runs itself. Another thread may have closed the client.
         with contextlib.suppress(TikvError), ignore_timeout():
