@@ -76,7 +76,7 @@ def test_group_that_guesses_its_outcome(monkeypatch, outcome, problem):
         self.outcome = Outcome[outcome]
         self.commit_ts = Timestamp(self.params.min_commit_ts) if outcome == "APPLIED" else None
 
-    monkeypatch.setattr(Group, "_finish", guess)
+    monkeypatch.setattr(Group, "_end_at_primary", guess)
     assert problem in first_problems(0, "keys", **FAULTS)
 
 

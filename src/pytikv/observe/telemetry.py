@@ -190,12 +190,6 @@ class SharedRecord(CallRecord):
         if len(self.steps) < MAX_STEPS:
             self.steps = [*self.steps, CallStep(kind, name, began, ended, status, store, detail)]
 
-    def report(self) -> None:
-        """Add the steps so far to the record of the current call."""
-        if (record := _current.get()) is not None:
-            for step in self.steps:
-                record.step(*step)
-
 
 def share_record() -> SharedRecord | None:
     """Replace the current task's record by a shared one, and return that. Return None if calls are not recorded."""

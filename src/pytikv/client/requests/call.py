@@ -78,6 +78,8 @@ class Call:
     added to the request. If it raises RpcError or ConnectionFailed, the attempt has failed."""
     uses_side_channel: bool = False
     """Whether the present request passes the queues of the pool's connections (`connections.side_channels`)."""
+    ends_commit: bool = False
+    """Whether the call asks for the outcome of its own commit, and so is as patient as the commit's requests."""
     handed_over: FailedAttempt | None = None
     """The first attempt of the call's next request. `RegionMap` finds its region, and the sender continues after it."""
 

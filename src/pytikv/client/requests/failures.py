@@ -77,6 +77,10 @@ def may_have_applied(failure: RpcError | ConnectionFailed | errorpb.Error | None
     return isinstance(failure, RpcError) and not failure.not_processed
 
 
+def _decides_commit(request: Request) -> bool:
+    return request.rpc in _MAY_COMMIT or request.call.ends_commit
+
+
 class FailureHandler:
     """Decides after a failed attempt which replica is next, how long to wait, and when the call ends."""
 
@@ -243,7 +247,7 @@ class FailureHandler:
         if is_open and self._guards is not None and self._guards.may_look_up(region.id, self._rt.now()):
             self._regions.invalidate(region, self._rt.now())
             raise RegionStale
-        if not (request.call.is_in_doubt and request.rpc in _MAY_COMMIT):
+        if not (request.call.is_in_doubt and _decides_commit(request)):
             raise to_raise(refused.error)
         await request.call.backoffer.backoff(backoff.TIKV_RPC, refused.error, at_most_s=_UNREACHABLE_S)
 
@@ -262,7 +266,7 @@ class FailureHandler:
         if not rpc.may_repeat(retry_lost_writes=self._config.retry_lost_writes, is_forwarded=is_forwarded):
             raise lost_write(cause, is_timeout=is_timeout, is_forwarded=is_forwarded, has_arrived=has_arrived)
         request.call.lost += 1
-        if rpc in _MAY_COMMIT:
+        if _decides_commit(request):
             request.call.backoffer.leave_budget()
 
     def _discard_late_copies(self, request: Request) -> None:

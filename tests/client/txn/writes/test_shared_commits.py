@@ -154,28 +154,41 @@ async def test_a_group_in_doubt_is_applied_once(sim, tap, fault):
     db = await busy(sim, tap)
     tap.faults["KvPrewrite"] = FAULTS[fault]
     results = await sim.rt.gather(*(one_line_calls.write(db, put_timestamp, key) for key in KEYS))
-    first, again = tap.requests("KvPrewrite")
-    assert (len(first.mutations), again.mutations) == (len(KEYS), first.mutations)
+    assert sizes(tap) == ([1] * len(KEYS) if fault == "late request" else []) + [len(KEYS)]
     await sim.rt.sleep(10)
     assert [await db.get(key) for key in KEYS] == results
+    # If a late request had been applied too, it would have left an earlier version.
+    assert await db.snapshot(min(map(int, results))).batch_get(KEYS) == {}
     await sim.assert_nothing_is_left()
 
 
 @in_simulation
-async def test_if_the_repetition_is_refused_the_late_request_has_no_effect(sim, tap):
+async def test_the_write_of_a_member_that_has_returned_is_not_sent_again(sim, tap):
+    db = await busy(sim, tap, rpc_timeout=0.5)
+    tap.faults["KvPrewrite"] = 20.0
+    hurried = within(pytikv.deadline(0.2), db.put(KEYS[0], b"1"))
+    error, *others = await results_of(sim, [hurried, *(db.put(key, b"1") for key in KEYS[1:])])
+    assert (type(error), others) == (CommitUndetermined, [None] * 5)
+    await sim.rt.sleep(30)
+    assert await counters(db) == [0, 1, 1, 1, 1, 1]
+
+
+@in_simulation
+async def test_a_group_of_large_writes_fits_into_one_request_and_is_applied_once(sim, tap):
     db = await busy(sim, tap)
-    holder = await (await sim.connect()).begin(pessimistic=True)
-    tap.faults["KvPrewrite"] = 8.0
-    # The repetition after 5 s meets this lock, which is gone when the first request arrives.
-    locking = [sim.after(1, holder.lock_keys(KEYS[-1:])), sim.after(6, holder.rollback())]
-    _, _, *results = await sim.rt.gather(*locking, *(one_line_calls.write(db, put_timestamp, key) for key in KEYS))
-    first, _, *retries = tap.requests("KvPrewrite")
-    assert {len(retry.mutations) for retry in retries} == {1}
-    await sim.rt.sleep(10)
-    assert [await db.get(key) for key in KEYS] == results
-    assert min(map(int, results)) > first.min_commit_ts
-    assert await db.snapshot(min(map(int, results))).batch_get(KEYS) == {}
-    await sim.assert_nothing_is_left()
+    tap.faults["KvPrewrite"] = lambda _: None
+    await sim.rt.gather(*(db.put(b"large %d" % number, bytes(3900)) for number in range(32)))
+    assert sizes(tap) == [16, 16]
+
+
+@in_simulation
+async def test_a_member_that_times_out_has_the_request_in_its_record(sim, tap, recorder):
+    db = await busy(sim, tap)
+    tap.faults["KvPrewrite"] = 1.0
+    recorder.clear()
+    await results_of(sim, [within(pytikv.deadline(0.1), db.put(KEYS[0], b"1")), db.put(KEYS[1], b"1")])
+    steps = [(step.status, step.store) for _, step in recorder.steps if step.name == "KvPrewrite"]
+    assert steps == [("DEADLINE_EXCEEDED", "server:20160"), ("ok", "server:20160")]
 
 
 @in_simulation

@@ -174,6 +174,11 @@ class LockResolver:
             infos = [kvrpcpb.TxnInfo(txn=start_ts, status=commit_ts) for start_ts, commit_ts in found.items()]
             await self._removal.send_resolve(region, kvrpcpb.ResolveLockRequest(txn_infos=infos), call)
 
+    async def end_at_primary(self, primary: bytes, start_ts: int, call: Call) -> TxnStatus:
+        """End a transaction now, regardless of its TTL, and return its final status. Its other locks remain."""
+        [group] = group_locks([kvrpcpb.LockInfo(key=primary, primary_lock=primary, lock_version=start_ts)])
+        return await self._end(group, call)
+
     # --- one transaction ----------------------------------------------------------------------------------------------
 
     async def _settle_all(

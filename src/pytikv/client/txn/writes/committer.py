@@ -246,10 +246,6 @@ class Committer:
             self.outcome = _APPLIED
         elif params.is_one_pc:
             self._on_committed(self.prewrite.one_pc_commit_ts)
-        elif self.plan.is_group:
-            # The second phase would have to check the conditions of calls that may have ended.
-            self.is_in_doubt = True
-            raise TransactionAborted("a store could not commit a group in one phase")
         else:
             await self._commit_locks(call)
 

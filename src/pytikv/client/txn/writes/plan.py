@@ -239,25 +239,15 @@ class CommitPlan:
     `can_avoid` returns True for a user key at whose pessimistic lock the commit should fail, because its retry will not
     need the key. `range_locks` are wire keys that are checked only for locks and newer records, and may exist. With
     `needs_one_request`, the commit is aborted instead of being divided, so that a refusal leaves no rollback record.
-    With `is_group`, the mutations are those of several calls, and the commit is aborted unless 1PC succeeds.
     """
 
-    __slots__ = (
-        "can_avoid",
-        "has_shared_locks",
-        "is_group",
-        "keys",
-        "mutations",
-        "needs_one_request",
-        "range_locks",
-        "size",
-    )
+    __slots__ = ("can_avoid", "has_shared_locks", "keys", "mutations", "needs_one_request", "range_locks", "size")
 
     def __init__(self, mutations: Sequence[Mutation]) -> None:
         self.mutations = mutations
         self.can_avoid: Callable[[bytes], bool] | None = None
         self.range_locks: Collection[bytes] = ()
-        self.needs_one_request = self.is_group = False
+        self.needs_one_request = False
         self.has_shared_locks = False
         keys, total = [], 0
         for key, _, size, intent in mutations:

@@ -222,8 +222,6 @@ class Prewrite:
     ) -> Sequence[Mutation]:
         """Return what to send after a store has refused a batch. Raises the errors that end the commit."""
         params, first = self.params, errors[0]
-        if self.plan.is_group:
-            raise TransactionAborted("a store has refused the commit of a group")
         # The application has stored a value under this range lock key, so the commit omits the key's check.
         if first.HasField("already_exist") and first.already_exist.key in self.plan.range_locks:
             return [mutation for mutation in batch if mutation_key(mutation) != first.already_exist.key]

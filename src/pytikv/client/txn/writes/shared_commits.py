@@ -8,25 +8,27 @@ A group never waits for a connection, in a queue or for a lock. What follows dep
 
     committed                 all members are committed
     refused, or not sent      nothing is left in the store, so each member goes on alone, and gets its own error
-    lost, or fallen to 2PC    a `Committer` repeats a lost request; unless that commits with 1PC, it ends the group at
-                              its primary key, and after a rollback each call retries
+    lost, or fallen to 2PC    the group is ended at its primary key; if that rolls it back, each call retries
 
-In the last case no member may go on under its id. The lost request could still arrive, and apply its write twice.
+In the last case no member may go on under its id. The lost request could still arrive, and apply its write twice. Nor
+is the request repeated, because a member may have returned meanwhile, and its caller may have found the write missing.
 
 A task of its own runs the group until the latest deadline, so a member that leaves does not affect the others.
 """
 
+import contextlib
 import dataclasses
 import math
 from collections.abc import Hashable, Sequence
-from typing import Any, Final, cast
+from typing import Any, Final
 
 from pytikv.calls.current import forget_ambient, on_behalf
 from pytikv.calls.outcome import uncounted
 from pytikv.client.connections.rpcs import KV_PREWRITE
-from pytikv.client.requests.call import FailedAttempt
+from pytikv.client.requests.call import FailedAttempt, response_in
 from pytikv.client.requests.failures import may_have_applied
 from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.writes.committer import Committer, undetermined
 from pytikv.client.txn.writes.plan import (
@@ -45,11 +47,12 @@ from pytikv.errors import (
     TikvError,
     TransactionAborted,
 )
-from pytikv.observe.telemetry import SharedRecord, share_record
+from pytikv.observe.telemetry import SharedRecord, current_record, share_record
 from pytikv.rt.interface import Future, wake
 from pytikv.rt.timers import LazyTimer
 from pytikv.rt.tracebacks import bare_copy
 from pytikv.types import Timestamp
+from pytikv.wire.errors import Status
 
 MAX_MEMBERS: Final = 32
 """With more calls there are several groups, so that the store works on one while the client prepares the next."""
@@ -76,7 +79,9 @@ class Group:
     params: CommitParams
     outcome = Outcome.UNDETERMINED
     commit_ts: Timestamp | None = None
-    record: SharedRecord | None = None
+    _record: SharedRecord | None = None
+    _sent_at: float | None = None
+    """Set while the prewrite has no result."""
     _cause: TikvError | None = None
     """Why the outcome is unknown."""
 
@@ -89,6 +94,10 @@ class Group:
         self.keys: set[bytes] = set()
         self.size = 0
 
+    def has_room(self, member: Member) -> bool:
+        """Return True if the group would still fit into one request with `member`."""
+        return len(self.waiting) < MAX_MEMBERS and self.size + member.plan.size < self._backend.prewrite_bytes
+
     def start(self) -> None:
         """Run the group in a task. It keeps the context of the calling member, but not its deadline."""
         timer = LazyTimer(self._backend.rt, self._expire)
@@ -97,7 +106,7 @@ class Group:
 
         async def run() -> None:
             forget_ambient()
-            self.record = share_record()
+            self._record = share_record()
             try:
                 await uncounted(commit())
             finally:
@@ -110,6 +119,18 @@ class Group:
         """End the waits of all members."""
         for turn in self.waiting.values():
             wake(turn)
+
+    def report(self, member: Member) -> None:
+        """Add the group's steps to the record of a member that leaves."""
+        record = current_record()
+        if record is None or self._record is None:
+            return
+        for step in self._record.steps:
+            record.step(*step)
+        if self._sent_at is not None:
+            status = Status.name_of(Status.DEADLINE_EXCEEDED) if member.has_timed_out else "cancelled"
+            store = self._region.leader.store.address
+            record.step("rpc", KV_PREWRITE.name, self._sent_at, self._backend.rt.now(), status, store)
 
     def error_for(self, member: Member) -> TikvError:
         """Return the error for a member whose wait has ended, if the group is not known to be committed."""
@@ -148,6 +169,7 @@ class Group:
         for member in members:
             member.group = self
 
+        self._sent_at = now
         try:
             attempt = await fast.prewrite_once(self._region, request, self._options.write_context(), end)
             if isinstance(attempt, Timestamp):
@@ -155,13 +177,14 @@ class Group:
                 return
             is_refused = attempt is None or self._is_refused(attempt, len(members))
         except TikvError as error:
-            # The response was unreadable, for example. Repeating the request shows what has happened.
             attempt, is_refused = None, error.outcome is Outcome.NOT_APPLIED
+        finally:
+            self._sent_at = None
         if is_refused:
             for member in members:
                 member.group = None
         else:
-            await self._finish(mutations, attempt, end)
+            await self._end_at_primary(mutations, attempt, end)
 
     def _is_refused(self, attempt: FailedAttempt, member_count: int) -> bool:
         """Return True if the request has left nothing in the store, and never will."""
@@ -177,23 +200,23 @@ class Group:
         self._commits.pause(_PAUSE_FACTOR * member_count)
         return True
 
-    async def _finish(self, mutations: Sequence[Mutation], attempt: FailedAttempt | None, end: float) -> None:
-        """Let a `Committer` determine the outcome after `attempt`, or after a lost one if that is None."""
-        backend, plan = self._backend, CommitPlan(mutations)
-        plan.is_group = True
-        committer = Committer(backend, self._options, self.params, plan, backend.rt.now(), is_prepared=True)
-        committer.is_in_doubt = attempt is None
+    async def _end_at_primary(self, mutations: Sequence[Mutation], attempt: FailedAttempt | None, end: float) -> None:
+        """Make the group's outcome final, and remove any locks."""
+        backend, params = self._backend, self.params
+        committer = Committer(backend, self._options, params, CommitPlan(mutations), backend.rt.now(), is_in_doubt=True)
         call = backend.call(end)
-        call.handed_over = attempt
+        call.ends_commit = True
+        # The sender must learn of a lost attempt, to look for another leader or to give a slow store more time.
+        if attempt is not None and response_in(KV_PREWRITE, attempt.asked[1]) is None:
+            call.handed_over = attempt
         try:
-            await committer.run(call)
-        except CommitUndetermined as error:
-            self._cause = bare_copy(cast("TikvError", error.__cause__))
-        except TikvError:
-            # The group was not applied. Each call retries, and so meets the error itself if it lasts.
-            pass
-        finally:
-            self.outcome, self.commit_ts = committer.outcome, committer.commit_ts
+            await LockResolver.of(backend).end_at_primary(params.primary, params.start_ts, call)
+        except TikvError as error:
+            self._cause = bare_copy(error)
+        # The resolver has kept the status for the committer. If there is none, the committer asks in the background.
+        with contextlib.suppress(CommitUndetermined):
+            await committer.end_after(TransactionAborted(_ROLLED_BACK), call if self._cause is None else None)
+        self.outcome, self.commit_ts = committer.outcome, committer.commit_ts
 
 
 class SharedCommits:
@@ -231,7 +254,7 @@ class SharedCommits:
         keys = list(map(mutation_key, member.plan.mutations))
         if group is not None and not group.keys.isdisjoint(keys):
             return
-        is_first = group is None or len(group.waiting) == MAX_MEMBERS or group.size >= backend.prewrite_bytes
+        is_first = group is None or not group.has_room(member)
         if group is None or is_first:
             group = self._open[key] = Group(self, backend, options, region)
         group.keys.update(keys)
@@ -242,8 +265,7 @@ class SharedCommits:
                 await turn
         finally:
             del group.waiting[member]
-            if group.record is not None:
-                group.record.report()
+            group.report(member)
         if member.group is not None and group.outcome is not Outcome.APPLIED:
             raise group.error_for(member)
 
