@@ -324,6 +324,25 @@ def test_a_function_without_a_source_needs_all_modules_of_its_caller(release):
         of_caller.require_same()
 
 
+@pytest.mark.parametrize(
+    "body",
+    [
+        "from job_shop.rates import BY",
+        "from job_shop import rates",
+        "def inner():\n    import job_shop.rates",
+        "__import__('job_shop.rates')",
+    ],
+)
+def test_a_function_without_a_source_needs_the_files_that_it_may_import(editable, body):
+    session = {"__name__": "__main__"}
+    exec(f"def change(row):\n  {body}", session)
+    of_caller = CallerRelease([session["change"]], by_value=["__main__"])
+    assert of_caller.warnings() == []
+    (editable / "rates.py").write_text("BY = 22")
+    with refused("job_shop.rates"):
+        of_caller.require_same()
+
+
 def test_a_module_that_only_an_annotation_names_is_compared(release):
     source = "import job_rates\nclass X: by: 'job_rates.Rate'" + USES_X
     of_caller = CallerRelease([release(source, "1")])

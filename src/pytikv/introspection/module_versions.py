@@ -122,7 +122,26 @@ def version_of(name: str, like: str = "") -> str | None:
 def imports_beside(function: types.FunctionType) -> frozenset[str]:
     """Return the modules that the file or notebook cell of a function may import."""
     lines = linecache.getlines(function.__code__.co_filename)
-    return _imports("".join(lines).encode(), function.__globals__.get("__package__"))
+    if lines:
+        return _imports("".join(lines).encode(), function.__globals__.get("__package__"))
+    # Python keeps no file for `python -c` or standard input, so any name in the function may be that of a module.
+    names = {name for name in _names_in(function.__code__) if _is_module_name(name)}
+    modules = [name for name in names if _spec_of(name)]
+    return frozenset(one for module in modules for one in _imported_by(module, names, None))
+
+
+def _names_in(code: types.CodeType) -> Iterator[str]:
+    yield from code.co_names
+    for constant in code.co_consts:
+        if isinstance(constant, types.CodeType):
+            yield from _names_in(constant)
+        elif isinstance(constant, str):
+            yield constant
+
+
+def _is_module_name(name: str) -> bool:
+    # Most scripts quote `__main__`, and it means another module in each program.
+    return name not in ("__main__", "__mp_main__") and all(map(str.isidentifier, name.split(".")))
 
 
 def is_session(name: str) -> bool:
@@ -204,9 +223,7 @@ def _imports(source: bytes, package: str | None) -> frozenset[str]:
             found.update(one for name in names for one in _imported_by(name, (), package))
     if _IMPORT_BY_NAME.search(text):
         found.update(one for name in _QUOTED_NAME.findall(text) for one in _imported_by(name, (), package))
-    # Most scripts quote this name, and it means another module in each program.
-    found -= {"__main__", "__mp_main__"}
-    return frozenset(name for name in found if all(map(str.isidentifier, name.split("."))))
+    return frozenset(filter(_is_module_name, found))
 
 
 def _imported_by(module: str, members: Iterable[str], package: str | None) -> Iterator[str]:
