@@ -10,7 +10,7 @@ import pytest
 pytestmark = [pytest.mark.long, pytest.mark.process]
 
 NOTEBOOK = """
-import json, os, pathlib, sys
+import json, os, pathlib
 from IPython.core.interactiveshell import InteractiveShell
 
 shell, found = InteractiveShell.instance(), {}
@@ -29,7 +29,6 @@ def note(case, name):
     run(f"CallerRelease([]); logged = IMPORT_LOG.get('{name}', {name}.__file__); runs = {name}.fix(0)")
     found[case] = shell.user_ns["logged"].source.decode(), shell.user_ns["runs"]
 
-sys.path.insert(0, os.getcwd())
 edit("early", 1, 1), edit("shop", 1, 1)
 run("from pytikv.jobs.releases import IMPORT_LOG, CallerRelease; import early")
 edit("early", 1, 20)

@@ -131,7 +131,8 @@ with pytikv.connect("embedded://:memory:") as db:
 @pytest.mark.parametrize("name", ["pytikv", "pytikv.model", "pytikv.testing", "pytikv.client.txn.engine"])
 def test_late_names_are_those_that_type_checkers_see(name):
     module = importlib.import_module(name)
-    block = next(node for node in ast.parse(inspect.getsource(module)).body if isinstance(node, ast.If))
+    blocks = [node for node in ast.parse(inspect.getsource(module)).body if isinstance(node, ast.If)]
+    block = next(node for node in blocks if "TYPE_CHECKING" in ast.unparse(node.test))
     declared = {
         one.asname or one.name: line.module if one.asname in (None, one.name) else f"{line.module}:{one.name}"
         for line in block.body
