@@ -123,8 +123,7 @@ def broken_rules(call: Call, seconds: float, options: SharingOptions, *, is_clos
     """Yield the rules that a call has broken, which returned or raised a TikvError after `seconds`."""
     error, limit_s = call.error, TIMEOUT_S if call.limit_s is None else call.limit_s
     is_late = seconds > limit_s + _GRACE_S + options.turn_s + _ROUNDING_S
-    # Closing stops the timer of the calls that wait for a timestamp.
-    if call.limit_s is not None and is_late and not is_closed:
+    if call.limit_s is not None and is_late:
         yield "ended after its deadline"
     # `timeout` limits each step of a call, and the start of its last attempt.
     if seconds > 5 * TIMEOUT_S:
@@ -132,7 +131,10 @@ def broken_rules(call: Call, seconds: float, options: SharingOptions, *, is_clos
     # A raw write is not repeated after its request has timed out.
     patience_s = min(limit_s, RPC_TIMEOUT_S) if options.workload == "raw" and call.is_write else limit_s
     is_timeout = isinstance(error, DeadlineExceeded | LockTimeout | CommitUndetermined)
-    if is_timeout and not is_closed and seconds < patience_s - _EARLY_S - 3 * options.turn_s:
+    is_early = seconds < patience_s - _EARLY_S - 3 * options.turn_s
+    # A write stops waiting for a pessimistic lock if checking that lock once more would take too long.
+    has_met_lock = call.is_contended and "a write met" in str(error)
+    if is_timeout and is_early and not is_closed and not has_met_lock:
         yield "timed out before its deadline"
     if isinstance(error, ClientClosed) and not is_closed:
         yield "found an open client closed"
