@@ -114,9 +114,11 @@ def commands(block: Block) -> list[str]:
     return [line[2:] for line in lines if line.startswith("$ ") and not line[2:].startswith(NOT_RUN)]
 
 
-def run_command(command: str, folder: Path, url: str) -> str:
+def run_command(command: str, folder: Path, url: str, programs: Path | None = None) -> str:
+    """Return the output of a shell command. It finds the programs in the folder `programs` before all others."""
     assert ":2379" not in command, f"{command} would connect to a server that the test did not start"
-    search_path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+    folders = [programs, Path(sys.executable).parent, os.environ["PATH"]]
+    search_path = os.pathsep.join(str(one) for one in folders if one)
     environment = {**os.environ, "PYTIKV_URL": url, "PATH": search_path}
     done = subprocess.run(
         command, shell=True, cwd=folder, env=environment, input="", capture_output=True, text=True, timeout=300
@@ -136,7 +138,9 @@ def check_python_examples(page: Path, url: str, folder: Path, *, compares: bool 
         run_program(page, program(page, addresses), folder, compares=compares)
 
 
-def check_console_examples(page: Path, url: str, folder: Path, *, compares: bool = True) -> None:
+def check_console_examples(
+    page: Path, url: str, folder: Path, *, compares: bool = True, programs: Path | None = None
+) -> None:
     write_titled_blocks(page, folder)
     files = [block for language in ("py", "toml") for block in blocks(page, language) if block.title]
     for block in sorted([*files, *blocks(page, "console")], key=lambda block: block.line):
@@ -144,6 +148,6 @@ def check_console_examples(page: Path, url: str, folder: Path, *, compares: bool
             (folder / block.title).parent.mkdir(exist_ok=True)
             (folder / block.title).write_text(block.text, "utf-8")
             continue
-        printed = "".join(run_command(command, folder, url) for command in commands(block))
+        printed = "".join(run_command(command, folder, url, programs) for command in commands(block))
         if compares:
             check_output(page, block, printed)

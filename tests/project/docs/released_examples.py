@@ -65,7 +65,8 @@ def test_python_examples(page, tmp_path):
 
 
 @pytest.mark.parametrize("page", with_python(PAGES, "console"), ids=lambda page: page.at)
-def test_console_examples(page, tmp_path):
+def test_console_examples(page, tmp_path, request):
     skip_if_unchanged(page)
+    programs, compares = request.getfixturevalue("programs"), (VERSION, page.at) not in CHANGED_OUTPUT
     with Serving("2") as server, expected_result(page, "console"):
-        check_console_examples(page, server.url, tmp_path, compares=(VERSION, page.at) not in CHANGED_OUTPUT)
+        check_console_examples(page, server.url, tmp_path, compares=compares, programs=programs)
