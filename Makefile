@@ -10,36 +10,18 @@ ARGS   ?=
 # What other targets pass to `make test`. ARGS reaches it by itself, and so keeps its quotes.
 PRESET  =
 BINARIES ?= $(TIKV_BINARIES)
-# Processes for `make test`: one more than there are cores, because some tests wait. With ARGS, it uses one.
-WORKERS ?= $(if $(strip $(ARGS)),0,$(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 1))))
+CORES  := $(shell getconf _NPROCESSORS_ONLN)
+# Processes for tests: one more than there are cores, because some tests wait. Those of `make test` hardly do, and each
+# process takes seconds to start. With ARGS, there is only one.
+WORKERS ?= $(if $(strip $(ARGS)),0,$(if $(filter test,$@),$(CORES),$(shell echo $$(($(CORES) + 1)))))
+# Selects the tests with these marks, unless ARGS selects others. tests/support/environments.py explains the marks.
+marked   = $(if $(strip $(ARGS)),,-m '$(1)')
 
-NEWEST       := 3.15
-MUTATE_TOOLS := 'cosmic-ray~=8.4'
-
-# A new Python changes event loops, threads, signals, forks, TLS, the collector, pickles, annotations and bytecode.
-PYTHON_TESTS := $(addprefix tests/,test_*.py introspection rt wire embedded calls settings/test_url.py client/test_*.py \
-                  client/connections client/raw/test_raw_served.py client/txn/test_*.py client/txn/backend client/txn/batches \
-                  client/txn/retries client/txn/state client/watch/test_lifetime.py \
-                  model/migrations/make/test_files.py model/migrations/make/test_types.py model/queries model/expressions model/records/test_hints.py \
-                  model/select/test_impossible_values.py)
-# The runtimes of protobuf differ in the values that they accept, in their errors and in their reference cycles.
-PROTOBUF_TESTS := $(addprefix tests/client/,test_every_write.py test_iterables.py test_no_cycles.py test_long_scans.py \
-                    pd/test_unreadable_responses.py raw/test_raw_remote.py regions/test_request_forms.py \
-                    requests/test_request_outcomes.py resilience/test_responses.py txn/reads/test_remote_txn.py \
-                    txn/writes/test_bad_input.py txn/writes/test_commit.py txn/writes/test_unreadable_responses.py \
-                    watch/test_recorded.py)
-# Its releases also differ in descriptors, constructors and JSON, on which tables of messages depend.
-MESSAGE_TESTS := $(addprefix tests/,model/binding/messages model/*/test_message*.py model/records/test_codecs.py \
-                   model/records/test_hints.py model/records/test_kept_or_refused.py application/record_kinds)
+NEWEST          := 3.15
+MUTATE_TOOLS    := 'cosmic-ray~=8.4'
 OLDEST_PROTOBUF := .cache/oldest-protobuf
-# Windows has other sockets, event loops, clocks, file locks, paths, pipes and processes.
-WINDOWS_TESTS := $(addprefix tests/,test_systems.py rt/test_readiness.py rt/test_rt_conformance.py rt/test_rt_tls.py \
-                   embedded/test_embedded_txn.py::test_every_way_to_commit settings/test_url.py \
-                   client/watch/test_lifetime.py::test_ctrl_c_ends_the_wait_and_a_signal_handler_may_close_the_watch) \
-                 $(foreach page,README.md docs/tutorial.md,'tests/project/docs/test_examples.py::test_python_examples[$(page)]') \
-                 'tests/project/docs/test_examples.py::test_console_examples[docs/tutorial.md]'
-WINDOWS       := $(BIN)/python tools/windows.py
-EXCHANGE      := tests/embedded/exchanged_store.py .cache/windows/exchanged
+WINDOWS         := $(BIN)/python tools/windows.py
+EXCHANGE        := tests/embedded/exchanged_store.py .cache/windows/exchanged
 
 # For other systems, mypy checks only the files that import a module whose contents differ there. Clusters need POSIX.
 SYSTEM_MODULES := asyncio|ctypes|errno|fcntl|grp|mmap|msvcrt|multiprocessing|os|pty|pwd|readline|resource|select|selectors|shutil|signal|socket|socketserver|ssl|stat|subprocess|sys|tempfile|termios|threading|time|tty
@@ -70,7 +52,7 @@ endef
 # Two installers must not write to one environment at once.
 .NOTPARALLEL:
 .DEFAULT_GOAL := help
-.PHONY: help tools uwsgi peers kube demo test test-long test-tikv last-release newest pure-protobuf oldest-protobuf windows coverage lint type sim mutate bench interop docs check generate proto lock clean
+.PHONY: help tools uwsgi peers kube demo test test-long ranking test-tikv last-release newest pure-protobuf oldest-protobuf windows coverage lint type sim mutate bench interop docs check generate proto lock clean
 
 help: ## List the targets
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 17
@@ -112,11 +94,14 @@ kube: $(HAS)-base ## Install a Kubernetes API server and TiDB Operator's CRDs, w
 demo: $(HAS)-demo ## Load a month of real flights, query them and sell seats (ARGS=--compare compares locking strategies)
 	$(BIN)/pytikv demo --days 31 --seats 240 $(ARGS)
 
-test: $(HAS)-test ## Run the quick tests on all cores (ARGS="-k raw" selects some and runs them in one process; WORKERS=2)
+test: $(HAS)-test ## Run the core of the tests on all cores (ARGS=tests/client/raw runs a whole folder in one process; WORKERS=2)
 	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal $(PRESET) $(ARGS)
 
-test-long: $(HAS)-test ## Run the long tests: fault runs, simulations, large inputs and others that take seconds
-	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal --long -m long $(ARGS)
+test-long: $(HAS)-test ## Run all tests as CI does, with fault runs, simulations, large inputs and others that take seconds
+	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal --long $(ARGS)
+
+ranking: $(HAS)-test ## Measure the tests and choose the core again (ARGS="--reuse --share 0.05" only chooses)
+	$(BIN)/python -m tests.rank $(ARGS)
 
 test-tikv: $(HAS)-test ## Run the tests on real PD and TiKV (BINARIES=~/.tiup, or a folder with pd-server and tikv-server)
 	@[ -n "$(BINARIES)" ] || { echo "make test-tikv needs real servers. Install them with \`tiup install pd:v8.5.7 tikv:v8.5.7\`" \
@@ -134,11 +119,11 @@ newest: ## Run the tests that depend on Python's version with the newest one, fr
 	    micromamba create -y -q -p $(CURDIR)/.cache/python$(NEWEST) -c conda-forge python=$(NEWEST) >/dev/null; \
 	fi; \
 	if [ -x "$$python" ]; then $(MAKE) test PYTHON="$$python" VENV=.cache/venv$(NEWEST) WORKERS=$(WORKERS) \
-	  PRESET="$(or $(PRESET),$(if $(strip $(ARGS)),,$(PYTHON_TESTS)))"; \
+	  PRESET="$(or $(PRESET),$(call marked,python_version))"; \
 	else echo "not installed: python$(NEWEST); its tests are skipped"; fi
 
 pure-protobuf: ## Run the tests that depend on protobuf with its pure Python runtime, which free-threaded Python gets
-	PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION=python $(MAKE) test WORKERS=$(WORKERS) PRESET="$(if $(strip $(ARGS)),,$(PROTOBUF_TESTS))"
+	PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION=python $(MAKE) test WORKERS=$(WORKERS) PRESET="$(call marked,protobuf_runtime)"
 
 # The folder comes first on the path, so that `.venv` supplies all other packages and keeps the latest protobuf.
 $(OLDEST_PROTOBUF)/.has: locks/oldest-protobuf.txt | $(HAS)-base
@@ -150,11 +135,11 @@ $(OLDEST_PROTOBUF)/.has: locks/oldest-protobuf.txt | $(HAS)-base
 oldest-protobuf: $(OLDEST_PROTOBUF)/.has ## Run the tests that depend on protobuf, and those of tables of messages, with its oldest supported release
 	export PYTHONPATH="$(CURDIR)/$(OLDEST_PROTOBUF)"; \
 	$(BIN)/python -c 'import google.protobuf as p; assert "$(OLDEST_PROTOBUF)" in p.__file__, p.__file__' && \
-	$(MAKE) test WORKERS=$(WORKERS) PRESET="$(if $(strip $(ARGS)),,$(PROTOBUF_TESTS) $(MESSAGE_TESTS))"
+	$(MAKE) test WORKERS=$(WORKERS) PRESET="$(call marked,protobuf_runtime or protobuf_release)"
 
 windows: $(HAS)-test ## Run the tests that depend on the system with Windows' Python under Wine (ARGS selects others); without Wine, only name it
 	@$(WINDOWS) --install || exit $$(($$? != 3)); set -ex; \
-	$(WINDOWS) -m pytest $(or $(ARGS),--long $(WINDOWS_TESTS)); \
+	$(WINDOWS) -m pytest $(or $(ARGS),--long -m windows); \
 	rm -rf $(lastword $(EXCHANGE)); \
 	$(BIN)/python $(EXCHANGE) 0; $(WINDOWS) $(EXCHANGE) 1; $(BIN)/python $(EXCHANGE) 2
 

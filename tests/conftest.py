@@ -20,6 +20,8 @@ from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.cluster import processes
 from pytikv.model.storage import registry
 from tests.support import (
+    core,
+    environments,
     memory_files,
     missing_packages,
     older_tikv,
@@ -31,6 +33,7 @@ from tests.support import (
     worker_shares,
 )
 from tests.support.interrupts import leftovers_of_interrupts
+from tests.support.lease_clock import lasting_leases, lasting_module_leases
 from tests.support.paths import ROOT
 from tests.support.places import db, new_module_place, new_place, real_binaries
 from tests.support.ports import OWN_PORTS
@@ -39,6 +42,8 @@ from tests.support.wire_guard import MARKS, WireGuard
 
 __all__ = [
     "db",
+    "lasting_leases",
+    "lasting_module_leases",
     "leftovers_of_interrupts",
     "new_module_place",
     "new_place",
@@ -76,6 +81,8 @@ typer.testing._get_command = functools.cache(typer.main.get_command)
 def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
     """Register our plugins here, so that their options are known when the arguments are read."""
     pluginmanager.register(selection)
+    pluginmanager.register(core)
+    pluginmanager.register(environments)
     pluginmanager.register(older_tikv)
     pluginmanager.register(missing_packages)
     pluginmanager.register(memory_files)
@@ -144,9 +151,9 @@ def _import_own_share(config: pytest.Config) -> None:
     In a fresh checkout, all workers would otherwise compile the same module at the same moment.
     """
     worker = getattr(config, "workerinput", None)
-    if worker is None or "share" in worker or config.args != config.getini("testpaths"):
+    if worker is None or "share" in worker or selection.names_paths(config):
         return
-    paths = sorted(path.relative_to(ROOT) for path in (ROOT / "tests").rglob("test_*.py"))
+    paths = [path.relative_to(ROOT) for path in selection.files_of_tests(config)]
     number, size = int(worker["workerid"].removeprefix("gw")), len(paths) // worker["workercount"]
     for path in paths[number * size : (number + 1) * size]:
         # The collection imports such a module again, and reports the error.

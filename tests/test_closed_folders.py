@@ -10,6 +10,8 @@ from pytikv.k8s.kubeconfig import find_access
 from pytikv.settings.url import parse_target
 from pytikv.tools.cli.session import refuse_missing
 
+pytestmark = pytest.mark.python_version
+
 
 @pytest.fixture
 def closed(tmp_path, monkeypatch):

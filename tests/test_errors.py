@@ -7,6 +7,8 @@ import pytest
 import pytikv
 from pytikv import Outcome
 
+pytestmark = pytest.mark.python_version
+
 RETRYABLE = {"WriteConflict", "Deadlock", "LockTimeout", "KeyLocked", "TransactionAborted"}
 FINAL = {"KeyExists", "AssertionFailed", "SnapshotTooOld", "TransactionTooLarge", "CommitUndetermined"}
 

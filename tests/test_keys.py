@@ -17,6 +17,8 @@ import pytikv.model
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.keys import Desc, Subspace, pack, unpack
 
+pytestmark = pytest.mark.python_version
+
 LARGEST_OF_8_BYTES = 2**64 - 1
 BORDERS = [sign * (256**size + step) for sign in (1, -1) for size in (*range(10), 254) for step in (-2, -1, 0, 1)]
 INTEGERS = st.integers() | st.integers(1 - 256**255, 256**255 - 1) | st.sampled_from(BORDERS)

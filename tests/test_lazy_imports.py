@@ -8,6 +8,7 @@ import pytest
 pytestmark = [
     pytest.mark.process,
     pytest.mark.skipif(sys.version_info < (3, 15), reason="`lazy import` needs Python 3.15"),
+    pytest.mark.python_version,
 ]
 
 TABLE = """

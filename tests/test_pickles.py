@@ -16,6 +16,8 @@ from pytikv.model.regions import regions
 from pytikv.model.storage.walk import FinishedBefore
 from pytikv.observe import report
 
+pytestmark = pytest.mark.python_version
+
 
 @dataclasses.dataclass
 class User:

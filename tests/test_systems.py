@@ -36,6 +36,8 @@ from tests.support.command_line import run, url
 from tests.support.serving import Serving
 from tests.support.windows import IS_WINDOWS, press_ctrl_c
 
+pytestmark = [pytest.mark.python_version, pytest.mark.windows]
+
 __all__ = ["run", "url"]
 
 windows_only = pytest.mark.skipif(not IS_WINDOWS, reason="a rule of Windows")

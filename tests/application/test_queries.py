@@ -15,7 +15,6 @@ from tests.support.seed_order import starting_at
 SEED_OF_A_BOUND = 5
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("seed", seed_cases(9, in_ci=3))
 def test_queries_agree_with_plain_python(seed):
     outcome = run_queries(seed)

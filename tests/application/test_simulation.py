@@ -47,7 +47,6 @@ def test_an_application_agrees_with_the_truth(faults, tables):
     assert outcome.ok, outcome.describe()
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("faults", "tables", "clients"),
     [(False, 1, 1), (False, 2, 1), (False, 3, 1), (False, 1, 2), (False, 3, 2), (True, 2, 2)],
@@ -60,7 +59,6 @@ def test_a_focused_seed_agrees_with_the_truth(focus, start, faults, tables, clie
     assert outcome.ok, outcome.describe()
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(("faults", "clients"), [(False, 2), (True, 1), (True, 3), (False, 5)])
 def test_a_log_agrees_with_the_commits(faults, clients):
     outcome = run_focused(LOGS, seed_with(LOGS, faults=faults, clients=clients))

@@ -75,7 +75,6 @@ def test_a_lost_cluster(data, place, db, tmp_path):
     assert Sequence("orders").next(db) > max(known)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_damaged_backup(data, db, tmp_path):
     old = data.new()
     with pytikv.TransactionClient.connect(old) as lost:

@@ -60,7 +60,6 @@ def ahead(monkeypatch):
     return seconds
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @restore_v1_and_copy_v2
 def test_run_it_again(data, words, source, target, tmp_path):
     assert interrupt(data, words, target).endswith("run it again to continue")
@@ -107,7 +106,6 @@ def test_give_up(data, words, target, tmp_path):
     succeeds("backup", tmp_path / "later", "--url", target, "--kind", "txn")
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @restore_v1_and_copy_v2
 def test_replace_what_is_in_the_way(data, words, source, target):
     data.put(target, {b"key_0001": b"x" * 400, b"other": b""})
@@ -123,7 +121,6 @@ def test_a_copy_does_not_replace_its_own_source(data, source):
     assert len(data.txn(source)) == 82
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("target", "prefix"), [("v1", "key_"), ("v1", "key_00000000"), ("v2", "key_")], indirect=["target"]
 )
@@ -139,7 +136,6 @@ def test_delete_the_range_with_a_transactional_command(request, data, source, fo
     succeeds("restore", folder, "--url", target)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @restore_v2_and_copy_v1
 def test_delete_a_reserved_key_that_is_no_marker(data, words, target):
     data.put(target, {MARKER_PREFIX + b"mine": b"?"})
@@ -148,7 +144,6 @@ def test_delete_a_reserved_key_that_is_no_marker(data, words, target):
     succeeds(*words)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("target", "number", "how"), [("v1", 1, "flip"), ("v2", -1, "flip"), ("v2", 1, "delete")], indirect=["target"]
 )
@@ -214,7 +209,6 @@ def test_an_old_copy_needs_a_flag(data, source, target, ahead, flag):
     assert data.txn(target) == (before if flag == "--allow-old" else data.txn(source))
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_copy_of_raw_data_has_an_age_too(data, target, ahead):
     words = ["copy", data.filled(data.new(), txn=0), target, "--kind", "raw"]
     with pytest.raises(KeyboardInterrupt):
@@ -225,7 +219,6 @@ def test_a_copy_of_raw_data_has_an_age_too(data, target, ahead):
     succeeds(*words)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.own_server("moves the store's clock")
 @pytest.mark.parametrize(("query", "later_s"), [("", 110), ("?api_version=1&ttl=on", 1000)])
 def test_continue_after_all_written_keys_have_expired(data, folder, ahead, query, later_s):

@@ -59,7 +59,6 @@ def shop(request, data, folder, monkeypatch):
     return Shop(data, query, data.filled(data.new(query), txn=80, raw=0), folder)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_run_the_same_command_again(shop):
     shop.interrupt()
     assert "is unfinished" in command("verify", shop.folder, code=1).stderr
@@ -80,7 +79,6 @@ def test_use_a_new_folder(shop, tmp_path, obstacle):
         shop.check(tmp_path / name)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("shop", "obstacle"),
     [("v1", "other store"), ("v2", "other range"), ("v1", "encrypted"), ("v2", "damaged plan"), ("v2", "collected")],
@@ -119,7 +117,6 @@ def test_continue_it_with_its_moment(shop):
     shop.check()
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("shop", "has_begun"), [("v2", False), ("v1", True)], indirect=["shop"])
 def test_choose_the_oldest_moment_that_is_left(shop, has_begun):
     with pytikv.TransactionClient.connect(shop.url) as db:
@@ -153,7 +150,6 @@ def test_compare_as_of_the_timestamp(shop):
     command("verify", shop.folder, "--against", shop.url, "--same-ts")
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("query", "held"), [("?api_version=1", "txn"), ("?api_version=1", "raw"), ("?api_version=1&ttl=on", "raw")]
 )

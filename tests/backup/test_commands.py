@@ -72,7 +72,6 @@ def test_wrong_usage(data, folder, words):
     assert run("backup", folder, "--url", data.new(), *words).exit_code == 2
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("words", [["scan"], ["scan", "key_"], ["export", "-"], ["export", "-", "--start", "key_"]])
 def test_scan_and_export_name_the_transactional_data_that_they_leave_out(data, words):
     assert "backup" not in run(*words, "--url", data.filled(txn=0)).stderr

@@ -42,7 +42,6 @@ def test_a_continued_backup_reads_neither_its_files_nor_their_pairs(data, keyspa
     assert len(list(folder.iterdir())) == verify(folder, source).parts + 2, "only the plan and the manifest stay"
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("damage", ["overwritten", "cut long ago", "deleted", "ledger"])
 def test_a_continued_backup_does_not_believe_its_ledger_about_a_changed_file(data, folder, damage):
     source = data.filled(raw=0)

@@ -67,7 +67,6 @@ def test_the_changes_after_a_damaged_segment_are_restored_and_the_gap_is_named(d
     assert data.txn(source).keys() - data.txn(target).keys() == {b"tuesday"}
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("identity", "prefix"), [(None, b"key_"), (str(KEY), None)], ids=["plain prefix", "encrypted"])
 def test_sound_parts_restore_without_their_manifest(data, folder, identity, prefix, caplog):
     source, target = data.filled(txn=60, raw=20), data.new()
@@ -149,7 +148,6 @@ def test_an_io_error_is_no_damage_if_it(data, folder, monkeypatch, how):
     assert (len(failed), data.txn(target)) == (1, data.txn(source))
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("how", ["empty", "cut", "missing", "empty, of an earlier release"])
 def test_a_log_with_a_bad_segment_pushes_out_no_other(data, tmp_path, how):
     source = data.filled(txn=5, raw=0)
@@ -166,7 +164,6 @@ def test_a_log_with_a_bad_segment_pushes_out_no_other(data, tmp_path, how):
     assert prune_backups(tmp_path, keep=1) == []
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("start_over", [False, True])
 @pytest.mark.parametrize("recipient", [None, str(KEY.to_public())], ids=["plain", "encrypted"])
 def test_no_backup_changes_a_folder_whose_log_has_lost_its_manifest(data, folder, recipient, start_over):
@@ -205,7 +202,6 @@ def with_lost_part(data, folder, seed):
     return source, changes, part
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("seed", range(2))
 def test_a_damaged_part_costs_no_key_that_the_log_has(data, folder, seed):
     (source, changes, _), target = with_lost_part(data, folder, seed), data.new()

@@ -18,7 +18,6 @@ DAMAGE = {
 }
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("how", DAMAGE)
 def test_the_sound_segments_are_restored_and_the_lost_one_is_named(diary, data, how):
     damage, lost = DAMAGE[how]

@@ -190,7 +190,6 @@ def test_a_backup_leaves_no_key_in_its_source(data, source, folder):
     assert reserved() == []
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("operation", [backup, restore, copy])
 def test_the_rate_limits_all_threads_together(data, folder, monkeypatch, operation):
     """The test's budget adds up the waits, and lets every turn begin at once."""

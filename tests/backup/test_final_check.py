@@ -35,7 +35,6 @@ def compared(monkeypatch):
     return keys
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize(
     ("options", "is_created_late"),
     [({}, False), ({"prefix": b"z/"}, False), ({"prefix": b"z/"}, True), ({"prefix": b"z/", "keys": "text"}, False)],
@@ -90,7 +89,6 @@ def test_a_catalog_row_that_an_earlier_release_has_changed_is_repaired(data, mon
     assert "metadata was written back" in caplog.text
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("write", [{b"stray": b"1"}, {b"key_0019": b"other"}, {b"key_0019": None}])
 def test_a_copy_does_not_finish_with_the_writes_of_others(data, compared, write):
     source, target = data.filled(txn=20, raw=0), data.new()
@@ -129,7 +127,6 @@ def forget_the_moment(db):
 COLLECTED = pytest.param("collected", marks=pytest.mark.own_server("the follower's barrier holds a shared cluster"))
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("why", [COLLECTED, "many keys", "earlier release", "API v1"])
 def test_all_pairs_are_compared_if_a_watch_cannot_tell(data, monkeypatch, caplog, why):
     source, target = data.filled(txn=20, raw=0), data.new("?api_version=1" if why == "API v1" else "")

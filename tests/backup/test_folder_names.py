@@ -22,7 +22,6 @@ def here(tmp_path, monkeypatch):
 
 
 @any_name
-@pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize(
     "name",
     [
@@ -51,7 +50,6 @@ def test_a_path_that_was_meant_otherwise_is_refused_unless_it_begins_with_a_dot(
 
 
 @any_name
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("name", ["2026-12-25T02:15:00", "nightly-02:15/x", "me@home", "a/b@c:d", "what?", "x~"])
 def test_ordinary_paths_are_not_refused(data, tmp_path, name):
     backup(data.filled(txn=1, raw=0), name)

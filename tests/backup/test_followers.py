@@ -130,7 +130,6 @@ def test_an_interrupted_copy_catches_up_on_the_writes_since(data):
     assert data.txn(target) == data.txn(source)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_the_second_follower_takes_over_and_the_first_stops(data, either):
     source = data.filled(txn=5, raw=0)
     with either.running(source) as first, either.running(source) as second:
@@ -158,7 +157,6 @@ def test_a_follower_that_wakes_up_after_its_successor_changes_nothing(data, eith
 
 
 @pytest.mark.breaks_watches
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize(
     ("either", "how"),
     [
@@ -193,7 +191,6 @@ def test_a_range_delete_stops_the_follower(data, either, how):
     assert either.pairs() == data.txn(source)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("start", "end", "left"), [(b"key_0005", b"key_0010", 17), (None, None, 0)])
 def test_a_follower_passes_on_the_transactions_of_delete_range(data, either, start, end, left):
     source = data.filled(txn=20, raw=0)
@@ -280,7 +277,6 @@ def test_only_progress_renews_the_barrier(data, folder, monkeypatch):
     assert barriers[1:] == sorted(set(barriers))
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_raw_data_is_refused_unless_only_transactions_are_wanted(data, either):
     source = data.filled(txn=5, raw=0)
     with either.running(source) as follower:

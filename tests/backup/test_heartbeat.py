@@ -7,7 +7,6 @@ from pytikv.backup import backup, job, restore, unfinished
 from pytikv.backup.store import writer
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("step", ["deleting", "checking the range"])
 def test_the_marker_is_saved_during_a_step_that_writes_no_pairs(data, folder, monkeypatch, step):
     monkeypatch.setattr(writer, "HEARTBEAT_S", 0)

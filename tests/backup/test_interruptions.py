@@ -72,7 +72,6 @@ def test_a_full_disk_stops_a_backup_until_there_is_room(data, folder, monkeypatc
     verify(folder, source)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("pairs", [50, 202], ids=["half-way", "after the last read"])
 @pytest.mark.parametrize("operation", [backup, copy])
 def test_a_run_that_was_overtaken_fails_and_must_start_over(data, folder, operation, pairs):
@@ -213,7 +212,6 @@ def test_a_raw_write_that_may_still_arrive_fails_the_run(data, monkeypatch):
     assert len(calls) == 1
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("target", ["-", "rows.jsonl"])
 def test_an_export_of_a_table_holds_the_same_barrier(data, tmp_path, monkeypatch, capsysbinary, target):
     monkeypatch.chdir(tmp_path)
@@ -233,7 +231,6 @@ def test_an_export_of_a_table_holds_the_same_barrier(data, tmp_path, monkeypatch
             )
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     "step", ["marking.Markers.change", "marking.Markers.remove", "reader.HeldBarrier.__exit__", "writer.Writer.write"]
 )

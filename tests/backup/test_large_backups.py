@@ -60,7 +60,6 @@ def format_of(folder):
     return json.loads((folder / "manifest.json").read_bytes())["format"]
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("way", ["plain", "encrypted", "workers", "joined regions"])
 def test_a_large_backup_comes_back(data, keyspaces, source, folder, monkeypatch, way):
     recipient = identity = None

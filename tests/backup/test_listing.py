@@ -203,7 +203,6 @@ def test_an_interrupted_deletion_is_finished_by_the_next_run(source, monkeypatch
     assert list(Folder(root).files()) == ["new"]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("answer", "left"), [("y", ["new"]), ("n", ["old", "new"]), (None, ["old", "new"])])
 def test_pruning_asks_first(save, tmp_path, monkeypatch, answer, left):
     save("old", "new")
@@ -215,7 +214,6 @@ def test_pruning_asks_first(save, tmp_path, monkeypatch, answer, left):
     assert names(list_backups(tmp_path)) == left
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     "words",
     [["--prune"], ["--keep", 1], ["--dry-run"], ["--prune", "--keep", 0], ["--max-age", "26"], ["--max-age", ""]],

@@ -69,7 +69,6 @@ def logged(data, folder, rounds=3, **options):
     return source, states
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("keys", [{}, {"prefix": b"key_00"}], ids=["all", "prefix"])
 def test_each_moment_is_the_snapshot_of_the_source(data, folder, keys):
     rng, source, moments = random.Random(1), data.filled(txn=110, raw=0), []
@@ -203,7 +202,6 @@ def test_a_log_can_begin_at_a_past_moment_and_has_the_sweeps_of_expired_rows(dat
     assert restored(folder, "latest") == data.txn(source)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("how", ["missing", "last missing", "damaged", "swapped"])
 def test_verify_finds_a_bad_segment_and_earlier_moments_still_restore(data, folder, how):
     source, states = logged(data, folder)
@@ -254,7 +252,6 @@ def test_an_encrypted_log_needs_only_the_public_key(data, folder):
         verify(folder)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("began_following", [True, False])
 def test_an_interrupted_full_backup_continues_only_if_it_began_as_a_follower(data, folder, began_following):
     source = data.filled(txn=80, raw=0)
@@ -306,7 +303,6 @@ def test_a_new_backup_takes_over_without_a_gap_and_the_old_one_is_pruned(data, t
     assert restored(new, "latest") == data.txn(source)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("how", ["stopped", "killed", "deleted"])
 def test_an_abandoned_backup_beside_a_log_does_not_end_it(data, tmp_path, monkeypatch, how):
     monkeypatch.setattr(log_writer, "SUCCESSOR_WAIT_S", 0.1)
@@ -321,7 +317,6 @@ def test_an_abandoned_backup_beside_a_log_does_not_end_it(data, tmp_path, monkey
     assert backup(source, tmp_path / "real", follow=at_once()).continued
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("how", ["stalls", "fails"])
 def test_changes_that_have_arrived_are_saved_although_the_source(data, folder, monkeypatch, how):
     source, steps_of = data.filled(txn=5, raw=0), following.steps_of

@@ -19,7 +19,6 @@ def fill(place, letter):
     return pairs
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("how", ["restore", "copy"])
 def test_long_keys_replace_others(new_place, data, folder, how, kind):

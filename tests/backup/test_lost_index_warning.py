@@ -15,7 +15,6 @@ class Guest:
     city: str
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("name", ["guest", "guest-before"])
 @pytest.mark.parametrize("index", [[], ["city"]], ids=["no index", "index"])
 @pytest.mark.parametrize("keys", [{}, {"keys": "text"}], ids=["binary", "text"])

@@ -21,7 +21,6 @@ def transfer(how, source, target, folder, **options):
     return restore(folder, target, **options)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(("write", "losses"), RAW_LOSSES)
 @pytest.mark.parametrize("how", ["restore", "copy"])
 def test_raw_pairs_arrive_whichever_write_loses_its_response(data, folder, monkeypatch, how, write, losses):

@@ -175,7 +175,6 @@ def test_a_running_follower_notices_that_its_log_has_lost_a_file():
         follow(writer, 4)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("seed", range(5))
 def test_files_of_any_sizes_end_up_in_few_bundles_and_are_rewritten_seldom(monkeypatch, seed):
     monkeypatch.setattr(log_layout, "BUNDLE_BYTES", 10_000)

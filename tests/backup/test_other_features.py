@@ -52,7 +52,6 @@ def test_an_unfinished_run_stops_watches_too(data, move):
     assert run("watch", "--from", "1", "--url", url).stderr.endswith("leave out --from to watch from now\n")
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("db", "move", "is_live", "ordered"),
     [
@@ -86,7 +85,6 @@ def test_a_program_may_use_the_source_number_of_restores(db, move):
         assert [changes.poll(30).value for _ in range(4)] == [b"0", b"1", b"2", b"3"]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_scans_leave_out_the_records(data, db):
     pairs = {b"a": b"1", b"b": b"", b"\xff\xff\xff": b"3"}
     source = data.new()
@@ -103,7 +101,6 @@ def test_scans_leave_out_the_records(data, db):
             assert list(view.scan(**options, keys_only=True)) == [(key, b"") for key, _ in expected]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("db", "is_saved"), [("v1", False), ("v2", True)], indirect=["db"])
 def test_no_token_of_a_lease_is_given_twice(db, tmp_path, is_saved):
     db.run(lambda txn: txn.put(b"data", b""))
@@ -125,7 +122,6 @@ def test_no_token_of_a_lease_is_given_twice(db, tmp_path, is_saved):
     assert tokens[0] < tokens[1] < tokens[2] < 2**53
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("db", "move"), [("v2", "copy"), ("v1", "restore")], indirect=True)
 def test_the_record_is_in_nobodys_way(data, db, move, tmp_path):
     move(db)

@@ -53,7 +53,6 @@ each_change = pytest.mark.parametrize(
 )
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @each_change
 def test_a_change_between_two_runs_is_refused_before_any_write(data, run, kind, change):
     target = data.new("?api_version=1")
@@ -114,7 +113,6 @@ def test_a_transaction_that_was_suspended_before_its_commit_writes_nothing(data,
     assert data.txn(target) == {b"key_0037": b"value 37", b"later": b"1"}
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("run", "kind"), [("restore", "raw"), ("copy", "txn")], indirect=["run"])
 def test_a_run_that_wakes_up_after_its_successor_writes_nothing(data, run, kind):
     target, emptied = data.new("?api_version=1"), []
@@ -155,7 +153,6 @@ def test_raw_writes_end_with_their_lease_and_a_successor_outwaits_it(data, keysp
     assert data.raw(target)[b"key_0000"] == b"later"
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", ["txn", "raw"])
 def test_a_marker_of_the_first_format_is_continued(data, run, kind):
     target = data.new("?api_version=1")

@@ -41,7 +41,6 @@ def test_no_command_takes_an_outage_for_damage(diary, data, unreadable):
     assert "is damaged" not in list_backups(diary.path)[0].problem
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("names", [".", "log-"], ids=["all files", "some files"])
 def test_a_follower_keeps_trying(data, folder, unreadable, no_waits, caplog, names):
     source = data.filled(txn=1, raw=0)

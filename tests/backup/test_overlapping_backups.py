@@ -139,7 +139,6 @@ def test_a_run_that_has_lost_its_folder_takes_its_parts_away(data, folder):
     assert verify(folder, second).parts == len(list(folder.glob("*.zst")))
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("accident", ["delete", "cut"])
 @pytest.mark.parametrize("moment", ["before the manifest", "after the manifest"])
 def test_a_part_that_is_lost_during_the_run_fails_it(data, folder, monkeypatch, accident, moment):

@@ -28,7 +28,6 @@ FORMS = {
 }
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("form", "query"), in_turn(FORMS, ["", "?api_version=1"]))
 def test_a_backup_of_the_moment_before_a_delete_has_the_keys(data, folder, query, form):
     source, target = data.filled(data.new(query), txn=5, raw=0), data.new()

@@ -48,7 +48,6 @@ def test_a_second_identity_is_refused(folder):
     assert "only once" in command("verify", folder, "--identity", "a", "--identity", "b", code=2).stderr
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize(
     ("how", "saved", "of_sequence", "keys"),
     [
@@ -126,7 +125,6 @@ def test_the_advice_after_a_lost_part_names_each_firm(data, folder):
     assert data.txn(target) == data.txn(source)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.usefixtures("no_waits")
 @pytest.mark.parametrize("start_over", [False, True])
 def test_a_table_is_not_restored_at_the_cost_of_a_copy_that_follows(data, folder, start_over):

@@ -123,7 +123,6 @@ def test_a_part_cannot_be_a_link(saved):
         verify(saved)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("stated", ["true", "none", "too small"])
 def test_a_part_cannot_unpack_without_limit(data, saved, stated):
     packer = zstandard.ZstdCompressor(level=1).compressobj(size=-1 if stated == "none" else 65 << 20)

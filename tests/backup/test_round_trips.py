@@ -360,7 +360,6 @@ def test_values_that_do_not_fit_into_a_page_are_read_singly(data, keyspaces, mon
     assert 0 < len(refused) < 25
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", ["txn", "raw"])
 def test_the_largest_value_is_restored_after_small_values(data, kind):
     source, target = data.filled(txn=40, raw=20), data.new()

@@ -18,7 +18,6 @@ class User:
     email: str
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("query", "kind"), [("", None), ("?api_version=1", "txn")])
 def test_a_table_of_format_1_comes_back_with_its_index_and_sequence(data, query, kind):
     sample, target = HERE / "format-1-table", data.new(query)

@@ -89,7 +89,6 @@ def test_a_url_that_has_lost_a_slash_does_not_become_a_local_folder(data, tmp_pa
     assert not list(tmp_path.iterdir())
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("query", ["", "?api_version=1&ttl=on"])
 @pytest.mark.parametrize(("before", "after", "ttl"), [(None, b"new", 500), (b"new", b"new", 0), (b"new", b"new", 500)])
 def test_a_value_is_saved_with_its_own_expiry(data, monkeypatch, query, before, after, ttl):
@@ -148,7 +147,6 @@ def test_the_default_keyspace_is_the_same_with_and_without_its_name(keyspaces, f
     verify(folder, f"{url}/DEFAULT", same_ts=True)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("raw_key", [b"a", b"m", b"z" * 17])
 @pytest.mark.parametrize("value", [None, b"short", b"long" * 100], ids=["deleted", "short", "long"])
 def test_the_kind_auto_leaves_out_no_raw_data(data, tmp_path, raw_key, value):

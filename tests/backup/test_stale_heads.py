@@ -24,7 +24,6 @@ def segments(diary):
     return sorted(diary.path.glob("log-*.zst*"))
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("counted", [0, 1])
 def test_all_commands_go_on_after_an_old_head(diary, caplog, counted):
     diary.begin_run()
@@ -38,7 +37,6 @@ def test_all_commands_go_on_after_an_old_head(diary, caplog, counted):
     assert caplog.text.count("is older than its segments") == 4
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_copy_that_never_replaces_or_deletes_a_file_is_whole_after_restarts_and_merges(diary, tmp_path):
     def copy_new(source, target):
         if not Path(target).exists():
@@ -80,7 +78,6 @@ def test_a_log_of_format_1_still_opens_with_a_last_segment_that_was_cut_off(tmp_
     assert restored(sample, "latest") == before
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_later_segments_without_any_head_are_reported_and_can_be_restored(diary, data, caplog):
     diary.begin_run()
     diary.write(1)
@@ -100,7 +97,6 @@ def test_later_segments_without_any_head_are_reported_and_can_be_restored(diary,
     assert days_in(data.txn(target)) == [1, 2, 3]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_new_run_repeats_what_no_head_counts_and_never_shortens_the_log(diary):
     diary.begin_run()
     write_behind_the_head(diary, 3)

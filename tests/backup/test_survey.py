@@ -14,7 +14,6 @@ from tests.backup.following import at_once
 pytestmark = pytest.mark.usefixtures("small_parts", "no_waits")
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("seed", range(8))
 def test_it_finds_the_same_ends_of_series_as_the_listing(data, tmp_path, seed):
     rng, source = random.Random(seed), data.filled(txn=3, raw=0)

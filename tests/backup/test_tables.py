@@ -115,7 +115,6 @@ def test_a_table_comes_back_beside_the_live_one(data, db, target, folder, shape)
     assert_whole(db, declare("member_before", shape))
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @both_apis
 def test_a_table_with_text_keys_leaves_its_indexes_to_the_live_one(data, db, target, folder):
     table = fill(db, declare(shape="text"))
@@ -190,7 +189,6 @@ def test_a_sequence_moves_forward_and_never_back(data, db, folder):
         assert Sequence("ids").next(new) > max(saved)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("shape", "part"),
     [
@@ -288,7 +286,6 @@ def test_a_lost_range_with_a_part_of_a_table_comes_from_an_older_backup(data, db
     assert rows_of(db, table)[:-1] == ROWS[:-1]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("shape", ["prefix", "text"])
 def test_tables_that_lay_wholly_in_a_lost_part_are_named(data, folder, monkeypatch, shape):
     monkeypatch.setattr("pytikv.backup.format.parts.PART_BYTES", 1 << 20)
@@ -340,7 +337,6 @@ def test_a_backup_of_rows_without_their_indexes_warns(data, db, folder, caplog):
         assert_whole(new, table)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("options", "message"),
     [
@@ -362,7 +358,6 @@ def test_bad_arguments(data, folder, options, message):
             restore(folder, db, **options)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.usefixtures("no_waits")
 @pytest.mark.parametrize("how", ["full list", "full list of a lost part", "no lists", "no lists, and a log"])
 def test_a_name_is_ambiguous_although_the_manifest_does_not_list_all_tables(data, folder, monkeypatch, how):

@@ -301,7 +301,6 @@ def test_cancelling_ends_what_was_sent(run, fleet, silent) -> None:
     assert seen.method == ("RawCompareAndSwap" if silent == "store" else "GetRegion")
 
 
-@pytest.mark.long(after=3)
 @pytest.mark.parametrize("call", ["get", "put", "batch_get", "batch_put", "delete", "compare_and_swap"])
 @pytest.mark.parametrize("known", [False, True], ids=["at_pd", "at_store"])
 def test_less_than_one_round_trip(run, fleet, world, call, known) -> None:
@@ -331,7 +330,6 @@ def test_less_than_one_round_trip(run, fleet, world, call, known) -> None:
     assert error.outcome is (Outcome.UNDETERMINED if was_sent else Outcome.NOT_APPLIED)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("left", [0.0, 0.0001])
 def test_no_time_at_all(run, fleet, left) -> None:
     async def body(client: Any) -> None:

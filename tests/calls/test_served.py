@@ -207,7 +207,6 @@ def test_a_new_token_opens_new_streams(served, watch) -> None:
 # --- event loops ------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("was_used", [False, True])
 @pytest.mark.parametrize("is_closed", [False, True])
 def test_a_client_in_another_loop_raises(served, was_used, is_closed) -> None:

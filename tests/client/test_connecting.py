@@ -6,6 +6,8 @@ import pytest
 
 import pytikv
 
+pytestmark = pytest.mark.python_version
+
 URL = "embedded://:memory:"
 
 

@@ -44,6 +44,8 @@ from tests.support.expiry import Login, logins
 from tests.support.serving import Serving
 from tests.support.table_parts import encoded_row
 
+pytestmark = [pytest.mark.python_version, pytest.mark.protobuf_runtime]
+
 KEYS = [b"a", b"k", b"u"]
 BORDERS = [b"h", b"p"]
 STALE_COMMAND = kvrpcpb.GetResponse(region_error={"stale_command": {}}).SerializeToString()
@@ -503,8 +505,13 @@ def faults_for(requests: list[str]) -> Iterator[Fault]:
         yield from (dataclasses.replace(kind, at=number) for kind in kinds)
 
 
-@pytest.mark.long(after=1)
-@pytest.mark.parametrize(("name", "write"), CASES.values(), ids=CASES)
+@pytest.mark.parametrize(
+    ("name", "write"),
+    [
+        pytest.param(*case, id=id, marks=() if id == "RawClient.put-0" else pytest.mark.long)
+        for id, case in CASES.items()
+    ],
+)
 def test_not_applied_means_that_nothing_was_written(name: str, write: Write) -> None:
     complete = run(name, write, NO_FAULT)
     assert not complete.has_failed, complete
@@ -558,8 +565,9 @@ def run_blocking(call: Callable[[Blocking], Any], clients: Blocking, network: Ne
     return Run(network.names, error, items, changed)
 
 
-@pytest.mark.long(after=2)
-@pytest.mark.parametrize("name", BLOCKING_WRITES)
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=() if name.endswith("put") else pytest.mark.long) for name in BLOCKING_WRITES]
+)
 def test_not_applied_means_that_a_blocking_call_wrote_nothing(name: str, served: tuple[str, str]) -> None:
     url, folder = served
     with (

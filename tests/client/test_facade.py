@@ -8,6 +8,8 @@ from pytikv.client.raw.client import AsyncRawClient
 from pytikv.client.txn.blocking.client import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 
+pytestmark = pytest.mark.python_version
+
 
 def test_required_members() -> None:
     assert {"get", "put", "delete", "scan", "compare_and_swap", "batch_get"} <= set(dir(RawClient))

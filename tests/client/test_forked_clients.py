@@ -23,6 +23,8 @@ from tests.support.runtimes import Authority
 from tests.support.serving import Serving
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.python_version
+
 __all__ = ["either_fork"]
 
 # One kind of fork is enough if the child begins with a plain call, which notices the fork in any case.
@@ -86,6 +88,7 @@ def test_the_child_closes_its_copies_of_the_sockets_before_any_use(kv):
     assert all(one.fileno() >= 0 for one in sockets)
 
 
+@pytest.mark.core
 @told
 def test_views_keep_their_options_and_share_one_new_connection(kv):
     views = [kv.with_options(timeout=seconds) for seconds in (11, 12)]
@@ -141,7 +144,6 @@ def test_looking_at_a_client_and_closing_it_do_not_connect(db):
     assert db.current_timestamp()
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("either_fork", "used"),
     [("told", "none"), ("untold", "none"), ("told", "owner"), ("untold", "view")],
@@ -167,7 +169,6 @@ def test_closing_the_owner_closes_its_views(kv, used):
     view.get(b"k")
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_closed_views_and_clients_stay_closed(served, kv):
     before, after, gone = kv.with_options(timeout=11), kv.with_options(timeout=12), served.connect_raw()
     before.close()
@@ -183,7 +184,6 @@ def test_closed_views_and_clients_stay_closed(served, kv):
     forked(child)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("either_fork", "is_used"), [("told", False), ("untold", False), ("untold", True)], indirect=["either_fork"]
 )
@@ -204,7 +204,6 @@ def test_grandchildren(kv, is_used):
     assert forked(child) == kv.get(b"generation") == b"2"
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_threads_of_a_child_open_one_connection(kv):
     clients = [kv, kv, kv, *(kv.with_options(timeout=11) for _ in range(5))]
 
@@ -281,7 +280,6 @@ def test_a_child_reports_a_server_that_is_down():
         forked(child)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_second_client_from_an_inherited_one(db):
     def child():
         with pytikv.RawClient.connect(db) as kv:
@@ -384,7 +382,6 @@ def test_asyncio_clients_stay_with_the_parent(served):
     asyncio.run(main())
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.own_server("the embedded store")
 @pytest.mark.parametrize("where", ["disk", "memory"])
 def test_an_embedded_store_stays_with_the_parent(tmp_path, where):
@@ -450,7 +447,6 @@ def test_any_first_call_of_an_asyncio_client_is_refused_even_on_the_loop_of_the_
             runner.run(end())
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_client_that_the_child_opens_first_is_its_own(served, kv):
     def child():
         with served.connect_raw() as own:
@@ -461,7 +457,6 @@ def test_a_client_that_the_child_opens_first_is_its_own(served, kv):
     forked(child)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.own_server("the embedded store")
 def test_a_store_on_disk_is_refused_if_the_parent_has_used_another(tmp_path):
     def child():

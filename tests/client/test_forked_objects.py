@@ -20,6 +20,8 @@ from tests.support.every_call import ITEMS, KEYS, LONG, MANY, Clients, Item, pre
 from tests.support.forking import either_fork, forked, start_child
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.python_version
+
 __all__ = ["either_fork"]
 
 after_a_plain_call = only("either_fork", "untold")
@@ -59,7 +61,6 @@ def reads_of(reader):
     ]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @after_a_plain_call
 @pytest.mark.parametrize(
     "options",
@@ -94,7 +95,6 @@ def test_a_transaction(db, options):
     assert db.snapshot().get(b"mine") == value
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_transaction_is_dropped_without_a_warning(db):
     def child():
         with warnings.catch_warnings(record=True, action="always") as caught:
@@ -128,7 +128,6 @@ def hold_in_another_thread(lock, work):
     return result()
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_child_leaves_a_transaction_whose_heartbeat_was_being_started(db):
     with db.begin(pessimistic=True) as txn:
         txn.get_for_update(b"held")
@@ -209,7 +208,6 @@ def test_a_barrier(db, monkeypatch):
         assert forked(child) == []
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_lease(db):
     held, free = Lease("held", ttl_s=600), Lease("free", ttl_s=600)
 
@@ -226,7 +224,6 @@ def test_a_lease(db):
     assert not free.acquire(db)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_reserved_ids(db):
     ids = Sequence("forks")
     first = ids.next(db)
@@ -235,7 +232,6 @@ def test_reserved_ids(db):
     assert ids.next(db) == first + 1
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_table_reads_its_catalog_again(db):
     @dataclasses.dataclass
     class Note:
@@ -260,7 +256,6 @@ class Login:
     until: datetime.datetime
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_sweeper(db):
     logins, unswept = (Table(name, Login, key="id", expires="until") for name in ("login", "unswept"))
     swept = []

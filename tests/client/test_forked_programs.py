@@ -8,7 +8,7 @@ import pytest
 from tests.support.runtimes import Authority
 from tests.support.serving import Serving
 
-pytestmark = [pytest.mark.long, pytest.mark.process, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.long, pytest.mark.process, pytest.mark.timeout(300), pytest.mark.python_version]
 
 BUSY = """
 import sys

@@ -26,6 +26,8 @@ from tests.support.places import EMBEDDED
 from tests.support.rivals import as_rival
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.python_version
+
 HOUR = datetime.timedelta(hours=1)
 KINDS = [pytest.param("embedded", marks=EMBEDDED), "served v2"]
 moves_the_store = pytest.mark.own_server("only a store in this process follows the test's clock")
@@ -95,7 +97,6 @@ def test_blocking_clients_work_across_the_start_and_the_end_of_a_freeze(new_plac
         work(later)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_asyncio_clients_work_across_the_start_and_the_end_of_a_freeze(new_place, kind, freeze):
     async def main():
@@ -228,7 +229,6 @@ def test_the_thread_of_the_timers_ends_with_the_client(new_place, tmp_path, kind
         until(lambda: "pytikv-timers" not in [thread.name for thread in threading.enumerate()])
 
 
-@pytest.mark.long(after=1)
 def test_a_backup_is_made_and_restored(tmp_path, freeze):
     connect = pytikv.TransactionClient.connect
     with freeze(PAST), connect(f"embedded://{tmp_path}/a") as source, connect(f"embedded://{tmp_path}/b") as target:

@@ -27,10 +27,10 @@ from tests.support.rivals import as_rival
 from tests.support.waiting import until
 
 pytestmark = [
-    # An interrupt may come between opening a socket or stream and its first use.
     pytest.mark.filterwarnings("ignore::ResourceWarning"),
     pytest.mark.breaks_protocol,
     pytest.mark.breaks_connections,
+    pytest.mark.python_version,
 ]
 interrupts_calls = pytest.mark.usefixtures("leftovers_of_interrupts")
 
@@ -127,7 +127,6 @@ def test_at_every_point_of_a_get(clients, monkeypatch):
     check(clients, ["RawClient.get"], [TimeoutError], 1, monkeypatch)
 
 
-@pytest.mark.long(after=1)
 @interrupts_calls
 @pytest.mark.parametrize("kind", KINDS)
 def test_all_coroutines_end_with_their_call_wherever_it_is_interrupted(kind, monkeypatch):
@@ -202,7 +201,6 @@ def test_a_refused_command_of_the_embedded_store_keeps_no_latch(new_place, monke
                 break
 
 
-@pytest.mark.long(after=1)
 @interrupts_calls
 @pytest.mark.own_server("it is about the embedded store")
 @pytest.mark.parametrize(
@@ -308,7 +306,6 @@ def test_a_thread_gets_its_latch_although_an_interrupt_kept_it_from_being_woken(
         second.result().release()
 
 
-@pytest.mark.long(after=1)
 @interrupts_calls
 @pytest.mark.parametrize("kind", [RuntimeError, OSError])
 @pytest.mark.own_server("it is about the embedded store")
@@ -446,7 +443,6 @@ def test_a_timeout_error_while_a_call_waits_for_its_response(handler, new_place)
         assert kv.get(b"k") is None
 
 
-@pytest.mark.long(after=1)
 @interrupts_calls
 @pytest.mark.parametrize("exits", [True, False])
 @pytest.mark.parametrize("where", ["embedded", "served v2"])

@@ -10,6 +10,8 @@ import pytest
 import pytikv
 from tests.support.every_call import done
 
+pytestmark = [pytest.mark.python_version, pytest.mark.protobuf_runtime]
+
 MEMORY = "embedded://:memory:"
 PAIRS = [(b"k%d" % number, b"v") for number in range(6)]
 BLOCKING = (pytikv.RawClient, pytikv.TransactionClient, pytikv.Transaction, pytikv.Snapshot)
@@ -24,7 +26,6 @@ TAKERS = [
 ]
 
 
-@pytest.mark.long(after=10)
 @pytest.mark.parametrize("is_iterator", [True, False])
 @pytest.mark.parametrize(("kind", "name", "parameter"), TAKERS)
 def test_an_iterable_may_use_the_client_of_its_call(kind, name, parameter, is_iterator):

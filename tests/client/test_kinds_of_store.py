@@ -16,6 +16,8 @@ import pytikv
 from tests.support.places import place
 from tests.support.serving import Serving
 
+pytestmark = pytest.mark.python_version
+
 __all__ = ["place"]
 
 KEYS = [repr(key) for key in (b"a", b"a\0", b"ab", b"b", b"c" * 8, b"d", b"\0", b"\xff")]
@@ -203,8 +205,7 @@ def stores(new_place, mode: str) -> Iterator[dict[str, str]]:
 
 
 @pytest.mark.parametrize(("kind", "mode"), [("raw", "1"), ("txn", "2"), ("raw", "1ttl"), ("raw", "2"), ("txn", "1")])
-@pytest.mark.parametrize("seed", range(4))
-@pytest.mark.long(after=2, on_tikv=True)
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long(on_tikv=True)) for seed in (1, 2, 3))])
 def test_every_store_gives_the_same_answers(new_place, kind, mode, seed):
     draw = Draw(seed)
     connect = pytikv.RawClient.connect if kind == "raw" else pytikv.connect

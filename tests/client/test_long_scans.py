@@ -11,6 +11,8 @@ from pytikv.client.pages import Paging
 from pytikv.observe import telemetry
 from tests.support.older_tikv import OWN_REGIONS
 
+pytestmark = [pytest.mark.python_version, pytest.mark.protobuf_runtime]
+
 PAIRS = {b"k%04d" % n: b"v" * (n % 40 if n > 2500 else 9) for n in range(3000)}
 EAGER = Paging(first=4, long_after=4, most=64)
 
@@ -42,7 +44,6 @@ def reader(client):
     return client.snapshot() if hasattr(client, "snapshot") else client
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("kind", "place"),
     [("raw", "1"), ("raw", "2"), ("txn", "2"), ("raw", "embedded"), ("txn", "embedded")],
@@ -69,7 +70,6 @@ def test_a_reverse_scan_refuses_swapped_bounds(start, kind):
             assert not list(reader(client.with_options(strict=False)).scan(b"c", b"a", reverse=True))
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_blocking_scan_reads_ahead_between_calls_and_can_be_dropped(start, kind):
     arrived = threading.Semaphore(0)
 
@@ -117,7 +117,6 @@ def test_an_asyncio_scan_is_sent_before_the_caller_works_and_can_be_dropped(star
     asyncio.run(body())
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("place", ["2", "embedded"])
 def test_a_page_that_has_grown_is_refused_if_its_values_are_large(start, kind, place):
     pairs = {b"k%03d" % n: bytes(20_000 if 100 <= n < 130 else 1) for n in range(200)}

@@ -20,7 +20,7 @@ import pytest
 import pytikv
 from pytikv.testing.server import ServerProcess
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.python_version]
 
 _ROUNDS_BETWEEN: Final = 20
 _PATIENCE_S: Final = 60.0

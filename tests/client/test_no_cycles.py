@@ -20,6 +20,8 @@ from tests.support.every_call import CALLS, LEFT_OUT, Clients, done, inside, pre
 from tests.support.waiting import until_async
 from tests.support.windows import posix_only
 
+pytestmark = [pytest.mark.python_version, pytest.mark.protobuf_runtime]
+
 TWINS = {
     "blocking": (pytikv.RawClient, pytikv.TransactionClient),
     "asyncio": (pytikv.AsyncRawClient, pytikv.AsyncTransactionClient),
@@ -120,7 +122,6 @@ def check(twin, url, **options):
         pytest.fail(found, pytrace=False)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("twin", TWINS)
 def test_embedded(twin):
     check(twin, f"embedded://:memory:cycles-{twin}")

@@ -12,6 +12,8 @@ from pytikv.client import option_types
 from pytikv.client.raw.client import AsyncRawClient
 from pytikv.client.txn.client import AsyncTransactionClient
 
+pytestmark = pytest.mark.python_version
+
 
 @pytest.mark.parametrize(
     ("cls", "keywords"),

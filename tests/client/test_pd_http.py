@@ -14,7 +14,10 @@ from pytikv.errors import Outcome
 from pytikv.rt.caller import CallerRuntime
 from tests.support.serving import Serving
 
-pytestmark = pytest.mark.own_server("scripted responses, and our server with certificates")
+pytestmark = [
+    pytest.mark.own_server("scripted responses, and our server with certificates"),
+    pytest.mark.python_version,
+]
 
 OK = b"HTTP/1.1 200 OK\r\n"
 

@@ -8,6 +8,8 @@ import pytikv
 from tests.support.recording_sink import recorder
 from tests.support.serving import Serving
 
+pytestmark = pytest.mark.python_version
+
 __all__ = ["recorder"]
 
 BLOCKING = [pytikv.RawClient, pytikv.TransactionClient]

@@ -8,6 +8,8 @@ import pytest
 import pytikv
 from pytikv.model import Desc, Index, Table
 
+pytestmark = pytest.mark.python_version
+
 SECRET = "hunter2"
 
 

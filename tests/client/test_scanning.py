@@ -12,6 +12,8 @@ from pytikv.errors import ConnectionFailed, DeadlineExceeded, SnapshotTooOld
 from pytikv.settings.client_config import ClientConfig
 from tests.support.scripted_store import store, world
 
+pytestmark = pytest.mark.python_version
+
 __all__ = ["store", "world"]
 
 RAW = Paging(growth=1)

@@ -8,6 +8,8 @@ import pytikv
 from pytikv.client.keyspaces import create_keyspace
 from tests.support.serving import Serving
 
+pytestmark = pytest.mark.python_version
+
 
 @pytest.fixture(params=["1ttl", "2"])
 def served(request):

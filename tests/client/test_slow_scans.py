@@ -13,6 +13,8 @@ from pytikv.testing.sim import World
 from tests.simulation.fleet import URL, Fleet
 from tests.support.older_tikv import OWN_REGIONS
 
+pytestmark = pytest.mark.python_version
+
 KINDS = {"raw": pytikv.AsyncRawClient, "txn": pytikv.AsyncTransactionClient}
 PAIRS = {b"k%03d" % n: bytes(1 if n < 150 else 1000) for n in range(300)}
 EAGER = Paging(first=4, long_after=4, most=128)
@@ -68,7 +70,6 @@ def simulate(kind, scenario, delay_s):
         world.run(main(), 1000)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("batch_size", [EAGER, EAGER._replace(reads_ahead=False), 4], ids=["ahead", "long", "short"])
 def test_a_grown_page_that_takes_too_long_is_requested_again_smaller(kind, batch_size, statuses):
@@ -79,7 +80,6 @@ def test_a_grown_page_that_takes_too_long_is_requested_again_smaller(kind, batch
     assert statuses.of_calls == {"ok"}
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("batch_size", [EAGER, EAGER._replace(most=4), 4], ids=["grown", "ahead", "short"])
 def test_a_page_fails_within_its_timeout(kind, batch_size, statuses):
@@ -99,7 +99,6 @@ def test_a_page_fails_within_its_timeout(kind, batch_size, statuses):
     assert len(statuses.of_calls) == 2
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("place", ["served v2", "embedded"])
 def test_a_refused_page_is_no_error(kind, place, new_place, statuses):
@@ -112,7 +111,6 @@ def test_a_refused_page_is_no_error(kind, place, new_place, statuses):
     assert statuses.of_calls | statuses.of_rpcs == {"ok"}
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.needs(OWN_REGIONS)
 def test_a_caller_that_blocks_the_loop_for_longer_than_the_timeout(kind, new_place, statuses, monkeypatch):

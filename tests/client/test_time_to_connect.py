@@ -9,6 +9,8 @@ import pytikv
 from pytikv.calls.current import effective
 from pytikv.errors import ConnectionFailed
 
+pytestmark = pytest.mark.python_version
+
 
 @pytest.mark.parametrize(
     ("query", "options", "seconds"),

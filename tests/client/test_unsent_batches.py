@@ -11,6 +11,8 @@ import pytest
 import pytikv
 from pytikv.model import Table
 
+pytestmark = pytest.mark.python_version
+
 URL = "embedded://:memory:"
 
 

@@ -25,6 +25,7 @@ pytestmark = [
     pytest.mark.process,
     pytest.mark.breaks_connections,
     pytest.mark.skipif(UWSGI is None, reason="uWSGI is not installed: run `make uwsgi`"),
+    pytest.mark.python_version,
 ]
 
 APP = """

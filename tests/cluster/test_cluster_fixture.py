@@ -126,6 +126,7 @@ def test_stores_are_found_by_their_ids(tikv_cluster):
         tikv_cluster.server("id:999")
 
 
+@pytest.mark.core
 def test_the_leader_of_a_new_region_is_found_and_can_be_kept_or_moved(tikv_cluster, monkeypatch):
     launcher = tikv_cluster.launcher
     pd, late = launcher.pd, [launcher.pd("regions")] * 3

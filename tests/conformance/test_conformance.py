@@ -68,20 +68,17 @@ def test_in_memory(scenarios: list[Tree]) -> None:
     run(scenarios, in_process(MemoryEngine()))
 
 
-@pytest.mark.long(after=4)
 @each_group
 def test_on_rocksdb(scenarios: list[Tree], tmp_path: Path) -> None:
     with contextlib.closing(open_engine(str(tmp_path / "db"), sync=True)) as engine:
         run(scenarios, in_process(engine))
 
 
-@pytest.mark.long(after=7)
 @each_group
 def test_by_unary_calls(scenarios: list[Tree]) -> None:
     run(scenarios, partial(served, batch=False))
 
 
-@pytest.mark.long(after=4)
 @each_group
 def test_by_batch_commands(scenarios: list[Tree]) -> None:
     run(scenarios, partial(served, batch=True))

@@ -199,7 +199,6 @@ def by_key(streams, ours=None):
     return found
 
 
-@pytest.mark.long(after=3)
 @pytest.mark.parametrize("name", PLAYED)
 def test_the_same_writes_give_the_same_rows(name):
     async def test(scene):

@@ -60,7 +60,6 @@ def committed(db, prefix, name):
     return sorted((change.key.removeprefix(prefix), change.value, change.old, change.source) for change in changes)
 
 
-@pytest.mark.long(after=9)
 @pytest.mark.parametrize("name", [option.name for option in dataclasses.fields(TxnOptions) if option.init])
 def test_an_option_is_served_like_in_the_protocol_or_leaves_the_commit_to_it(name, monkeypatch):
     assert OTHER_VALUES[name] != getattr(TxnOptions(), name)

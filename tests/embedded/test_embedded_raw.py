@@ -200,7 +200,6 @@ def test_writes_of_one_loop_share_flushes(tmp_path) -> None:
     assert asyncio.run(body()) < 20
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("place", [":memory:", "disk"])
 @pytest.mark.parametrize("batch", [1, 100])
 def test_cleaning_follows_the_writes(monkeypatch, tmp_path, place, batch) -> None:

@@ -47,7 +47,7 @@ def commit(db: pytikv.TransactionClient, **pairs: bytes) -> pytikv.Transaction:
 # --- one transaction --------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=8)
+@pytest.mark.windows
 @pytest.mark.parametrize(
     "options",
     [
@@ -103,7 +103,6 @@ def test_an_exception_rolls_back(db: pytikv.TransactionClient) -> None:
     assert db.list_locks() == []
 
 
-@pytest.mark.long(after=1)
 def test_many_keys_go_off_the_loop_and_come_back(target: str) -> None:
     async def body() -> None:
         async with await pytikv.AsyncTransactionClient.connect(target) as db:
@@ -181,7 +180,6 @@ def waiters(db: pytikv.TransactionClient) -> int:
     return len(db._core._backend._store.txn.runner.queues.waits())
 
 
-@pytest.mark.long(after=1)
 def test_threads_wait_for_each_other(db: pytikv.TransactionClient) -> None:
     commit(db, k=b"0")
 

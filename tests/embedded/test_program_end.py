@@ -115,7 +115,6 @@ def test_daemon_threads_at_the_end(tmp_path: Path, kind: str) -> None:
             assert len(kv.batch_get(keys)) == len(keys)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("kind", ["raw", "transactions", "tasks"])
 def test_daemon_threads_end_without_a_traceback(tmp_path: Path, kind: str) -> None:
     run(SLOW_EXIT + PROGRAM.replace("{kind}", kind), f"embedded://{tmp_path}/db")

@@ -7,7 +7,6 @@ import pytest
 import pytikv
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("tasks", [1, 8])
 def test_busy_tasks_share_a_turn(tasks: int) -> None:
     async def body() -> int:

@@ -62,7 +62,6 @@ def test_whole_row_is_the_json_of_the_row(row: dict[str, str]) -> None:
     assert json.loads(json_object(list(row))(list(row.values()))) == row
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("encoding", [name for name in ENCODINGS if name != "text"])
 @given(data=st.binary(max_size=64))
 def test_encodings_round_trip(encoding: str, data: bytes) -> None:

@@ -42,7 +42,6 @@ def printed(monkeypatch, write, *, is_terminal):
         return out.buffer.getvalue()
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize("format", ["csv", "jsonl"])
 @pytest.mark.parametrize("kind", EXPORTS)
 def test_only_a_terminal_gets_escaped_control_characters(db, tmp_path, monkeypatch, kind, format):

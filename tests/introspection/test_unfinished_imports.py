@@ -54,7 +54,6 @@ def test_this_python_shows_the_locks_of_its_imports(gate):
     assert "slow_library" in found, "importlib has changed its private locks: adapt unfinished_imports.py"
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     "locks", [None, [], {"json": object()}, {"json": object}], ids=["none", "list", "value", "lock"]
 )

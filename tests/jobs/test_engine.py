@@ -42,7 +42,6 @@ def served(new_place):
         yield db
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("how", ["alone", "jobs", "threads"])
 def test_an_interrupted_job_continues_with_other_workers_and_leaves_no_keys(place, how):
     with place.connect() as db, ThreadPoolExecutor(3) as pool:
@@ -126,7 +125,6 @@ def test_an_error_keeps_the_finished_steps(db, threads):
     assert counters(db) == [1] * 60
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_cancelled_job_commits_no_further_step_and_starts_again(place):
     with place.connect() as db, ThreadPoolExecutor(1) as other:
         fill(db)

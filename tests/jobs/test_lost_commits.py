@@ -32,7 +32,6 @@ def store():
         yield Store(world)
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @pytest.mark.parametrize("batch", [1, 2])
 @pytest.mark.parametrize("loss", ["drop answer", "drop request", 1.5])

@@ -43,7 +43,6 @@ class Processes(Elsewhere):
         return super().submit(function, parcel, *args)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("count", [2, 1, 3, 5])
 def test_the_parcel_travels_once_to_each_process(served, monkeypatch, count):
     executor = Processes(monkeypatch, count, seed=count)

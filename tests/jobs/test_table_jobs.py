@@ -196,7 +196,6 @@ def test_an_error_in_the_last_report_does_not_let_a_named_job_start_again(filled
     assert stored_jobs(filled) == []
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("is_lost", "is_applied"), [(True, True), (True, False), (False, False)])
 def test_an_error_in_freeing_a_name_leads_to_no_second_change(filled, monkeypatch, caplog, is_lost, is_applied):
     errors = [CommitUndetermined("lost")] * is_lost + [DeadlineExceeded("the store is gone")]

@@ -98,7 +98,6 @@ def refused(module="job_"):
     return pytest.raises(InvalidArgument, match=f"another version of module {module}")
 
 
-@pytest.mark.long(after=3)
 @pytest.mark.parametrize("case", CHANGES)
 def test_a_change_of_what_a_job_uses_refuses_the_worker(release, case):
     source = CHANGES[case]

@@ -25,7 +25,6 @@ class Backup(Resource, api_version="pingcap.com/v1alpha1"):
     """The tests' API server does not know this kind."""
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("version", ["v1", "v1beta1"])
 def test_a_login_program_runs_again_when_its_token_is_refused(api: ApiServer, tmp_path: Path, version: str) -> None:
     user = login(tmp_path, version, {"token": "expired"}, {"token": api.TOKEN})

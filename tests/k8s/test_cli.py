@@ -63,7 +63,6 @@ def test_wrong_use_is_explained(run: Run) -> None:
         assert (done.exit_code, message in done.stderr) == (code, True), done.stderr
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("command", ["ls", "create", "status", "scale", "upgrade", "wait", "connect", "delete"])
 def test_help_has_an_example(command: str) -> None:
     done = CliRunner().invoke(app, ["k8s", command, "--help"])

@@ -70,7 +70,6 @@ def test_a_refused_v2_cluster_leaves_nothing(k8s: OperatorClient, options: dict[
     assert v2_objects(k8s) == []
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("executed", [False, True])
 def test_a_failure_halfway_removes_everything(
     api: ApiServer, k8s: OperatorClient, tmp_path: Path, executed: bool
@@ -117,7 +116,6 @@ def test_the_settings_of_the_user_stay() -> None:
     assert image_tag("8.5.7-rc.1") == "v8.5.7-rc.1"
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("generation", ["v1", "v2"])
 def test_enough_stores_remain_for_all_replicas(k8s: OperatorClient, generation: Any) -> None:
     k8s.create_tikv_cluster("three", operator=generation)

@@ -141,7 +141,6 @@ def test_the_command_needs_the_option_if_it_may_not_look_for_kept_volumes(
     assert len(k8s.clusters()) == 1
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("name", [".", "..", "", None, "orders/status", "%2e"])
 def test_a_name_never_selects_more_than_one_object(k8s: OperatorClient, api: ApiServer, name: Any) -> None:
     k8s.create_tikv_cluster("orders")
@@ -216,7 +215,6 @@ def test_a_paused_cluster_is_reported_until_it_is_gone(k8s: OperatorClient, api:
         k8s.wait_ready("orders", 30)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("generation", "options", "fate"),
     [

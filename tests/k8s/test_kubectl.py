@@ -82,7 +82,6 @@ ENCODINGS: dict[str, Callable[[ApiServer], str | bytes]] = {
 }
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("form", ENCODINGS)
 def test_encodings(api: ApiServer, form: str) -> None:
     assert users(api, ENCODINGS[form](api)) == {"admin"}

@@ -137,7 +137,6 @@ def test_asyncio(kubeconfig: Path, operator: SimulatedOperator) -> None:
     asyncio.run(use())
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [

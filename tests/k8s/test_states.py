@@ -19,7 +19,6 @@ class ConfigMap(Resource, api_version="v1"):
     """A small object."""
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("component", ["pd", "tikv"])
 @pytest.mark.parametrize(
     ("change", "reason", "ready"),

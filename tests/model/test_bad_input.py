@@ -90,7 +90,6 @@ def things() -> dict[str, Table[Any]]:
     return {codec: everything(codec=codec, prefix=b"shared") for codec in ("json", "msgpack")}
 
 
-@pytest.mark.long(after=15, on_tikv=True)
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
 @pytest.mark.parametrize(
     ("field", "value"),
@@ -130,7 +129,6 @@ def test_a_value_of_another_type(txn: Any, things: Any, codec: str, field: str, 
     assert list(txn.scan()) == []
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("value", [float("nan"), float("inf"), -float("inf")])
 @pytest.mark.parametrize(("cls", "field"), [(Flat, "ratio"), (Everything, "ratio"), (Model, "size")])
 def test_json_has_no_infinite_numbers(txn: Any, cls: Any, field: str, value: float) -> None:
@@ -262,7 +260,6 @@ def test_invalid_changes(txn: Any) -> None:
     assert dict(txn.scan()) == before
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", ["dataclass", "struct", "pydantic", "protobuf"])
 def test_updates_of_every_class(txn: Any, kind: str) -> None:
     table = make_table(kind)
@@ -277,7 +274,6 @@ def test_updates_of_every_class(txn: Any, kind: str) -> None:
 # --- no partial writes ---
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("pessimistic", [False, True])
 @pytest.mark.parametrize("groups", [False, True])
 def test_a_refused_record_leaves_the_transaction_as_it_was(new_place, pessimistic: bool, groups: bool) -> None:
@@ -470,7 +466,6 @@ def test_fields_of_an_unstored_table_were_added_removed_and_renamed(db: Any, cod
     assert new.update(db, 1, height=170) == new.get(db, 1) == Later(1, "a@b", 170)
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize(
     "options", [{}, {"codec": "msgpack"}, {"compress": True}, {"keys": "text"}, {"groups": {"g": ["note"]}}]
 )
@@ -489,7 +484,6 @@ def test_an_update_keeps_the_fields_of_a_newer_class(txn: Any, options: dict[str
     assert newer.get(txn, 1) == dataclasses.replace(user, age=31)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("before", "after"),
     [

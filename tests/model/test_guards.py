@@ -182,7 +182,6 @@ def test_by_for_update_makes_an_optimistic_transaction_conflict(db):
         txn.commit()
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("find", [users.by, users.by_for_update], ids=["by", "by_for_update"])
 def test_racing_requests_end_with_one_row(place, find):
     async def request(txn, id):
@@ -199,7 +198,6 @@ def test_racing_requests_end_with_one_row(place, find):
 # --- tasks that share a transaction ---
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("is_pessimistic", [False, True])
 def test_gathered_calls_run_one_after_another(place, is_pessimistic):
     async def listed(rows):
@@ -230,7 +228,6 @@ def test_gathered_calls_run_one_after_another(place, is_pessimistic):
     asyncio.run(main())
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize("is_savepoint_first", [False, True])
 @pytest.mark.parametrize("other", ["row", "pair"])
 def test_a_savepoint_drops_no_write_of_a_call_that_takes_turns_with_it(place, other, is_savepoint_first):
@@ -329,7 +326,6 @@ def test_a_keyword_with_one_element_is_refused_for_an_untyped_field_with_an_inde
     assert table.select(tags=None).allow_scan().values("id").all(db) == [2]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("index", [[], [Index("colours", each="colours")]], ids=["bare", "indexed"])
 @pytest.mark.parametrize("wanted", [Colour.RED, "red"])
 def test_contains_finds_an_enum_in_an_untyped_property(db, index, wanted):
@@ -341,7 +337,6 @@ def test_contains_finds_an_enum_in_an_untyped_property(db, index, wanted):
     assert table.select(table.c.colours.contains(wanted)).allow_scan().count(db) == 1
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @each_pair(
     pytest.mark.parametrize("fields", [None, ["id", "deleted"]]),
     pytest.mark.parametrize("is_pessimistic", [False, True]),
@@ -498,7 +493,6 @@ TERMS = {
 }
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("name", TERMS)
 def test_ten_times_the_terms_take_about_ten_times_the_work(db, name):
     join, term = TERMS[name]
@@ -538,7 +532,6 @@ def test_nesting_works_up_to_its_limit_and_is_refused_beyond(db, negates):
         condition & (c.id > 0)
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("is_pessimistic", [False, True])
 def test_a_transaction_reads_several_tables_at_once(place, is_pessimistic):
     with place.connect() as db:

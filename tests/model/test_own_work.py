@@ -58,7 +58,6 @@ def test_a_write_beside_a_transaction_can_be_asked_for(db, new_place):
     assert parts.select().count(db) == 2
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_patterns_and_jobs_work(place):
     with place.connect() as db:
         lease, counter, sequence = Lease("job", ttl_s=600), Counter("hits"), Sequence("numbers")

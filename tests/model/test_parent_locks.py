@@ -30,7 +30,6 @@ flights = Table("locked_flight", Flight, key="id")
 seats = Table("locked_seat", Seat, key=("flight", "guest"), refs={"flight": Ref(flights)})
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_crowd_that_locks_the_parent_keeps_the_rule(new_place):
     async def book(db, guest):
         async def work(txn):

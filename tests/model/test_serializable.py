@@ -127,7 +127,6 @@ def test_a_transaction_that_runs_alone_never_conflicts(db, kind):
         assert conflict_of(txn) is None, number
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_the_first_of_a_queue_does_not_conflict_with_an_append(db, kind):
     jobs = jobs_of(kind)
@@ -188,7 +187,6 @@ READS = {
 }
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("pessimistic", [False, True])
 @pytest.mark.parametrize("read", READS)
 def test_every_read_notices_a_new_row_and_a_deleted_one(db, read, pessimistic):
@@ -240,7 +238,6 @@ def test_a_unique_entry_counts_again_if_the_write_of_its_row_is_undone(db):
     assert conflict_of(txn)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("method", ["update", "delete"])
 def test_the_change_of_a_query_has_the_isolation_of_its_client(new_place, method):
     jobs, place, calls = jobs_of("plain"), new_place("served v2"), []

@@ -119,7 +119,6 @@ def race(db, kind, *, may_scan):
     assert outcomes == {False, True}
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_commit_fails_exactly_if_a_read_would_differ(db, kind):
     # Text keys have no order.
@@ -140,7 +139,6 @@ def conflicts(db, read, change):
     return conflict_of(txn) is not None
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kept_bytes", [0, read_log.KEPT_BYTES])
 def test_a_row_that_is_read_twice_counts_with_the_fields_of_both_reads(db, monkeypatch, kept_bytes):
     monkeypatch.setattr(read_log, "KEPT_BYTES", kept_bytes)
@@ -180,7 +178,6 @@ QUERIES = {
 }
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("query", QUERIES)
 def test_a_query_has_read_the_fields_that_it_judges_rows_by(db, query):
     shops, _ = shops_of("plain")
@@ -228,7 +225,6 @@ def store_sales(db, table):
     db.run(lambda txn: txn.put(key, txn.get(key).replace(b'"sales":0', b'"sales":9')))
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("cls", [Capped, Validated])
 @pytest.mark.parametrize("by_query", [False, True])
 def test_code_of_the_class_reads_the_whole_row(db, cls, by_query):
@@ -362,7 +358,6 @@ def prewrite(db, shops, id, shop):
     db._rt.run(for_each_batch(backend, [key], backend.call(), send))
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("by_scan", [False, True])
 @pytest.mark.parametrize(
     ("stored", "locked", "is_conflict"),

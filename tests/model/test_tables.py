@@ -50,7 +50,6 @@ def loose(codec: str) -> Table[Loose]:
     )  # fmt: skip
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
 @each_value(
     pytest.mark.parametrize(
@@ -94,7 +93,6 @@ def test_elements_that_cannot_be_indexed(driver: Any) -> None:
     driver.do(txn.rollback())
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     pytest.mark.parametrize(
         "options",
@@ -161,7 +159,6 @@ def decade(user: Any) -> float:
     return user.age // 10  # type: ignore[no-any-return]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     pytest.mark.parametrize("groups", [False, True]),
     pytest.mark.parametrize("kind", ["dataclass", "struct", "pydantic"]),

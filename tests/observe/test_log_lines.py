@@ -110,7 +110,6 @@ def test_other_text_is_not_redacted() -> None:
     assert scrub(text) == text
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize(
     "text",
     ["a-", "token", "token-", "token ", "token= ", "token='", 'token="', "a+", "x://", "://a:", "bearer ", "pass", "-"],
@@ -176,7 +175,6 @@ def test_every_input_gives_valid_short_lines(message: str, extra: dict[str, Any]
     assert len(written) <= MAX_LINE
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("size", [1_000, 100_000])
 @pytest.mark.parametrize("sign", ["x", "\x00", "\ud800"])
 def test_the_length_of_a_line_is_limited(size: int, sign: str) -> None:

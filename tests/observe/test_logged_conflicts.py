@@ -47,7 +47,6 @@ def with_asyncio(way, conflicts):
     asyncio.run(main())
 
 
-@pytest.mark.long(after=6)
 @pytest.mark.parametrize("calls", ["errors", "all"])
 @pytest.mark.parametrize("twin", [blocking, with_asyncio])
 @pytest.mark.parametrize(

@@ -9,6 +9,8 @@ import pytest
 import pytikv
 from pytikv.model import Table
 
+pytestmark = pytest.mark.usefixtures("lasting_module_leases")
+
 
 @dataclasses.dataclass
 class User:

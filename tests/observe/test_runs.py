@@ -152,7 +152,6 @@ def test_a_run_inside_a_table_operation_contains_its_calls(exporter, db):
     assert all("txn_begin" in [name_of(span) for span in children(exporter, attempt)] for attempt in attempts)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("way", ["optimistic", "pessimistic", "rows", "pessimistic rows", "one-line calls"])
 def test_successful_requests_under_contention_have_no_failed_span(new_place, exporter, way):
     place = new_place("served")

@@ -253,7 +253,6 @@ def test_nothing_is_recorded_while_nothing_observes(db, monkeypatch):
         assert len(list(OPEN.iter(txn))) == 5
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize(
     "query",
     [

@@ -70,7 +70,6 @@ assert "pytikv.model.reflection" in sys.modules
 }
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("code", "unused"),
     UNUSED.items(),

@@ -12,7 +12,6 @@ PUBLIC = [pkgutil.resolve_name(name) for module in MODULES.split() for name in n
 ASYNC_BLOCKS = [value for value in PUBLIC if isinstance(value, type) and hasattr(value, "__aenter__")]
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("kind", ASYNC_BLOCKS)
 def test_a_mock_of_a_class_works_in_async_with(kind):
     # `mock` makes a method awaitable only if it is defined with `async def`.

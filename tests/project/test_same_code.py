@@ -37,7 +37,6 @@ def is_accepted(folder, *arguments):
     return done.returncode == 0
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("name", "source", "is_same"),
     [

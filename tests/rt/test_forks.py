@@ -50,7 +50,6 @@ def test_an_action_ends_with_its_owner():
     assert action not in forks._then.copy().values()
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("new_mark", [forks._new_mark, forks._ProcessId])
 def test_a_mark_is_lost_in_a_child_only(new_mark):
     def child():

@@ -79,8 +79,13 @@ if "close" in sys.argv:
 """
 
 
-@pytest.mark.long(after=1)
-@pytest.mark.parametrize(("first", "second", "end"), [(PATCH, IMPORT, "exit"), (IMPORT, PATCH, "close")])
+@pytest.mark.parametrize(
+    ("first", "second", "end"),
+    [
+        pytest.param(PATCH, IMPORT, "exit", marks=pytest.mark.core),
+        pytest.param(IMPORT, PATCH, "close", marks=pytest.mark.long),
+    ],
+)
 def test_clients_work_in_greenlets(first: str, second: str, end: str) -> None:
     with Serving() as server:
         command = [sys.executable, "-W", "ignore", "-c", f"{first}\n{second}\n{PROGRAM}", server.url, end]

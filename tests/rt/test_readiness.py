@@ -9,6 +9,8 @@ import pytest
 from pytikv.rt import readiness
 from pytikv.rt.readiness import READ, READABLE, WRITABLE, WRITE, SelectPoller, Waker, new_poller
 
+pytestmark = pytest.mark.windows
+
 PATIENCE_MS = 60_000
 
 

@@ -13,6 +13,8 @@ from pytikv.rt.shared import SharedFuture
 from pytikv.rt.timers import LazyTimer
 from tests.support.runtimes import Collector, Echo
 
+pytestmark = pytest.mark.windows
+
 TIMER_ERROR_S = 0.0015  # uvloop counts in milliseconds and rounds the delay
 variable: contextvars.ContextVar[str] = contextvars.ContextVar("variable", default="unset")
 

@@ -347,7 +347,6 @@ def interrupt_a_combiner(caller: CallerRuntime, role: str, interrupt: Interrupt)
     assert combiner.waiting == 0
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("role", ["first leader", "failing leader", "waiter", "successor"])
 def test_at_any_point_of_a_combiner_leaves_no_caller_waiting(caller: CallerRuntime, role: str) -> None:
     for number in itertools.count():

@@ -323,7 +323,6 @@ def test_error_of_a_flush_affects_only_its_batch() -> None:
         assert all(answer in (number, "three") for number, answer in enumerate(answers))
 
 
-@pytest.mark.long(after=7)
 @pytest.mark.parametrize("seed", range(30))
 def test_combiner_that_loses_its_leaders(seed: int) -> None:
     """Random deadlines: every submit ends in time with its own response or a TimeoutError."""

@@ -12,6 +12,8 @@ from pytikv.errors import ConfigError
 from pytikv.rt.tls import TLS, load_client_tls, load_server_tls
 from tests.support.runtimes import Collector, Echo
 
+pytestmark = pytest.mark.windows
+
 
 def echo_over(tls: Any, size: int = 200_000) -> Any:
     async def scenario(rt: Any, host: str, port: int) -> str | None:
@@ -34,7 +36,6 @@ def test_encrypted_echo_with_alpn(real_harness: Any, authority: Any) -> None:
     assert real_harness.run(echo_over(client), server=Echo, tls=server) == "h2"
 
 
-@pytest.mark.long(after=1)
 def test_mutual_tls(real_harness: Any, authority: Any, other_authority: Any) -> None:
     server = load_server_tls(authority.sign("server", "127.0.0.1"), require_client_cert=True)
     client = load_client_tls(authority.sign("client", "client"))
@@ -54,7 +55,6 @@ def test_mutual_tls(real_harness: Any, authority: Any, other_authority: Any) -> 
     real_harness.run(refused, server=Echo, tls=server)
 
 
-@pytest.mark.long(after=1)
 def test_host_name_is_verified_and_may_be_overridden(real_harness: Any, authority: Any) -> None:
     server = load_server_tls(authority.sign("server", "tikv.example"))
 
@@ -71,7 +71,6 @@ def test_host_name_is_verified_and_may_be_overridden(real_harness: Any, authorit
     assert real_harness.run(echo_over(named), server=Echo, tls=server) == "h2"
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("fault", ["wrong ca", "expired"])
 def test_untrusted_certificates(real_harness: Any, authority: Any, other_authority: Any, fault: str) -> None:
     server = load_server_tls(authority.sign("server", "127.0.0.1", expired=fault == "expired"))
@@ -106,7 +105,6 @@ def test_endless_handshake_ends_at_the_deadline(real_harness: Any, authority: An
     real_harness.run(scenario, server=Silent)
 
 
-@pytest.mark.long(after=1)
 def test_renewed_certificate_is_used_for_the_next_connection(real_harness: Any, authority: Any) -> None:
     files = authority.sign("server", "old.example")
     renewed = authority.sign("renewed", "new.example")

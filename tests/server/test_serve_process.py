@@ -53,7 +53,6 @@ async def timestamps(rt, channel, header, count: int):
         yield (answer.timestamp.physical << 18) + answer.timestamp.logical
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(("number", "on_disk"), [(signal.SIGINT, False), (signal.SIGINT, True), (signal.SIGTERM, True)])
 def test_one_line_and_a_clean_end(start_server, tmp_path, number, on_disk):
     server = start_server(path=str(tmp_path / "data") if on_disk else None)

@@ -7,6 +7,8 @@ from hypothesis import strategies as st
 from pytikv.errors import ConfigError, WrongType
 from pytikv.settings.url import Target, is_loopback, parse_target, split_endpoint
 
+pytestmark = [pytest.mark.python_version, pytest.mark.windows]
+
 
 @pytest.mark.parametrize(
     ("text", "path", "name", "query"),

@@ -9,7 +9,6 @@ from tests.simulation.raw_simulation import RawOptions
 RPC_TIMEOUT_S = 5.0
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("seed", range(4))
 def test_an_increment_at_a_cut_off_leader_ends_as_undetermined(seed):
     seen = {}

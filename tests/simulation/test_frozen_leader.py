@@ -18,7 +18,6 @@ CALLS = {
 }
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("name", "is_connected", "cancel_after"),
     [

@@ -1,4 +1,4 @@
-"""A pytest plugin that divides the test files of the quick run among the workers of xdist.
+"""A pytest plugin that divides the test files among the workers of xdist, for the core and for other environments.
 
 Otherwise each worker would import all files and build all cases, only to run a few of them.
 Workers cannot take over each other's tests here. So a run with `--long`, whose files differ much more in their
@@ -9,14 +9,19 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
-from xdist import dsession
 from xdist.scheduler import EachScheduling
 from xdist.workermanage import WorkerController
 
-from tests.support.selection import is_quick_run
+from tests.support.core import core_files
+from tests.support.environments import is_environment_run, marked_files
+from tests.support.selection import is_core_run
 
 _SPECS = pytest.StashKey[list[object]]()
 _OTHERS_FILES = pytest.StashKey[set[Path]]()
+
+
+def _has_shares(config: pytest.Config) -> bool:
+    return is_core_run(config) or (is_environment_run(config) and not config.getoption("--long"))
 
 
 def pytest_xdist_setupnodes(config: pytest.Config, specs: Sequence[object]) -> None:
@@ -25,7 +30,7 @@ def pytest_xdist_setupnodes(config: pytest.Config, specs: Sequence[object]) -> N
 
 def pytest_configure_node(node: WorkerController) -> None:
     """Give a worker its share. The replacement of a crashed worker has a new id, but the same specification."""
-    if is_quick_run(node.config):
+    if _has_shares(node.config):
         node.workerinput["share"] = [spec is node.gateway.spec for spec in node.config.stash[_SPECS]].index(True)
 
 
@@ -33,7 +38,7 @@ def pytest_sessionstart(session: pytest.Session) -> None:
     config = session.config
     worker = getattr(config, "workerinput", {})
     if "share" in worker:
-        files = sorted(path for folder in config.args for path in (config.rootpath / folder).rglob("test_*.py"))
+        files = core_files(config) if is_core_run(config) else marked_files(config)
         config.stash[_OTHERS_FILES] = set(files) - set(files[worker["share"] :: worker["workercount"]])
 
 
@@ -42,19 +47,10 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 
 def pytest_xdist_make_scheduler(config: pytest.Config) -> EachScheduling | None:
-    if not is_quick_run(config):
+    if not _has_shares(config):
         return None
-    # xdist would show the number of the first worker's tests.
-    patch, status_line = pytest.MonkeyPatch(), dsession.get_workers_status_line
-    config.add_cleanup(patch.undo)
-    patch.setattr(dsession, "get_workers_status_line", lambda workers: status_line(_with_total(workers)))
     config.pluginmanager.register(_Completeness())
     return _Shares(config)
-
-
-def _with_total(workers: Sequence[tuple[object, int]]) -> list[tuple[object, int]]:
-    total = sum(tests for _, tests in workers)
-    return [(status, total if status is dsession.WorkerStatus.CollectionDone else 0) for status, _ in workers]
 
 
 class _Shares(EachScheduling):

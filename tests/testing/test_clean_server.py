@@ -14,7 +14,6 @@ __all__ = ["leave_locks"]
 
 
 # On an older TiKV, only the clusters that the plugin wipes keep their pessimistic locks where a wipe finds them.
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("version", ["1", pytest.param("2", marks=pytest.mark.needs(Feature.LISTED_PESSIMISTIC_LOCKS))])
 def test_a_wipe_removes_locks_and_the_largest_keys(new_place, leave_locks, version):
     place = new_place(f"served v{version}")

@@ -159,7 +159,6 @@ async def error_of(awaitable: Any) -> RpcError:
 both = pytest.mark.parametrize("kind", ["aio", "caller"])
 
 
-@pytest.mark.long(after=1)
 @both
 def test_all_kinds_of_calls(kind: str) -> None:
     async def body(rt: Any, channel: ClientChannel) -> None:
@@ -212,7 +211,6 @@ def test_a_connection_that_ends_during_a_call(kind: str, kind_of_call: str) -> N
         run_on(kind, server.port, body)
 
 
-@pytest.mark.long(after=1)
 @both
 def test_a_command_that_is_larger_than_any_frame(kind: str) -> None:
     async def body(rt: Any, channel: ClientChannel) -> None:

@@ -49,7 +49,6 @@ def test_an_invalid_frame_of_another_client_is_found_in_the_log(server, wire_gua
     assert "WINDOW_UPDATE by zero" in finding
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("has_fault", [False, True])
 def test_a_reconnect_is_found_unless_a_fault_explains_it(server, wire_guard, has_fault) -> None:
     with server.client() as client:

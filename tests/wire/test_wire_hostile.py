@@ -77,7 +77,6 @@ CONNECTION_ERRORS = {
 }
 
 
-@pytest.mark.long(after=15)
 @pytest.mark.parametrize("name", CONNECTION_ERRORS)
 def test_connection_errors_of_a_client(name: str, make_endpoint: Any) -> None:
     data, code = CONNECTION_ERRORS[name]
@@ -106,7 +105,6 @@ def too_many_streams(number: int) -> bytes:
     return b"".join(headers(n) for n in range(1, 2 * number, 2))
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("attack", [rapid_reset, made_you_reset, too_many_streams])
 @pytest.mark.breaks_protocol
 def test_early_resets_are_limited(attack: Callable[[int], bytes], make_endpoint: Any) -> None:

@@ -11,3 +11,7 @@ which load the files of `cells`. `reference` and `limits` give the expected resu
 `programs` writes a variant's declarations, which use the functions of `prelude`, and `results` converts what pytikv
 returns to plain values. `runs` compares the two, and shrinks a difference to a short program.
 """
+
+import pytest
+
+pytestmark = pytest.mark.protobuf_release

@@ -74,7 +74,6 @@ def test_each_kind_has_its_counter(fake_rt) -> None:
     assert (offer.uses(backoff.REGION_MISS), offer.uses(backoff.STALE_COMMAND), offer.uses(backoff.PD_RPC)) == (2, 1, 0)
 
 
-@pytest.mark.long(after=18)
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.name)
 @pytest.mark.parametrize("budget", [0.0, 0.0005, 0.05, 1.0, 30.0])
 def test_every_kind_ends_within_the_deadline(fake_rt, kind, budget) -> None:

@@ -42,7 +42,6 @@ async def ask(rt, pool, address) -> None:
     await channel.unary(GET_MEMBERS, b"", deadline=rt.now() + 10)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("limit", [1, 2, 4])
 @pytest.mark.parametrize("is_parallel", [False, True])
 def test_calls_that_need_several_stores_all_end(fakes, limit, is_parallel) -> None:
@@ -196,7 +195,6 @@ def test_asyncio_transactions_share_one_connection_beside_the_streams_to_pd(tikv
     asyncio.run(main())
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("limit", [1, 2])
 def test_a_shared_connection_that_is_never_idle_makes_way(limit) -> None:
     """Requests to two stores overlap all the time. A call to the third store still gets its turn."""

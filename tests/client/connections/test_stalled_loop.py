@@ -99,7 +99,6 @@ def scene(request, stack, monkeypatch, tmp_path):
     return Scene(stack, monkeypatch, tmp_path if uses_tls else None, factory)
 
 
-@pytest.mark.long(after=1)
 def test_raw_puts_succeed_after_the_server_has_closed_the_connection(scene):
     raw = scene.connect(pytikv.AsyncRawClient)
     scene.run(raw.put(b"key", b"first"))
@@ -121,7 +120,6 @@ def test_raw_puts_succeed_after_the_server_has_closed_the_connection(scene):
         scene.run(put_in_each_turn())
 
 
-@pytest.mark.long(after=1)
 def test_a_closed_connection_does_not_count_as_a_failure_of_pd(scene, monkeypatch):
     db = scene.connect(pytikv.AsyncTransactionClient)
     scene.run(db.put(b"key", b"first"))
@@ -147,7 +145,6 @@ def test_a_side_channel_is_opened_again(stack, monkeypatch):
     assert scene.run(check_health()) == serving
 
 
-@pytest.mark.long(after=1)
 def test_a_connection_that_is_still_open_is_kept(scene):
     db = scene.connect(pytikv.AsyncTransactionClient)
     scene.run(db.put(b"key", b"first"))

@@ -54,7 +54,6 @@ def test_region_lookups(fakes, with_pd) -> None:
     with_pd(cluster.endpoints, main)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("has_query_region", [True, False])
 def test_region_lookups_joined_on_a_stream(fakes, with_pd, has_query_region) -> None:
     cluster = fakes.cluster(2)
@@ -199,7 +198,6 @@ def test_a_leader_that_hangs_is_replaced(fakes, with_pd) -> None:
     with_pd(cluster.endpoints, main, timeout_s=0.2)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("fault", ["dead", "hung"])
 def test_a_lost_leader_is_replaced_on_real_sockets(fakes, with_pd, fault) -> None:
     cluster = fakes.cluster(3)
@@ -466,7 +464,6 @@ def test_identical_lookups_across_threads(fakes) -> None:
     assert cluster.count("GetRegion") < 8
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("ask", [lambda pd, end: pd.get_region(b"k", end), lambda pd, end: pd.tso.get(end)])
 def test_a_leader_that_hangs_is_replaced_although_callers_cancel_early(fakes, with_pd, ask) -> None:
     """They give up before a search for the leader turns to its second address."""

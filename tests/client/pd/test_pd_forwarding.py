@@ -52,7 +52,6 @@ def test_a_follower_that_failed_to_forward_is_asked_last():
     assert members.candidates() == ["a:1", "c:1", "b:1"]
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("silently", [False, True])
 def test_requests_take_the_detour_and_return(fakes, with_pd, monkeypatch, silently):
     monkeypatch.setattr(pd_client, "_PROBE_S", 0.01)
@@ -89,7 +88,6 @@ OUTDATED = 'forwarded host "http://old:2379" is not a client URL of the PD leade
 
 
 @in_virtual_time
-@pytest.mark.long(after=6)
 @pytest.mark.parametrize(
     ("method", "refusal"),
     [

@@ -75,7 +75,6 @@ def test_a_lasting_rate_limit_is_reported(fakes, with_pd) -> None:
 
 
 @in_virtual_time
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("status", "text", "error"),
     [

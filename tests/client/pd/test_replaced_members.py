@@ -120,7 +120,6 @@ FURTHER_CLIENTS = {
 }
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("is_reused", [False, True])
 @pytest.mark.parametrize("way", FURTHER_CLIENTS)
 def test_a_further_client_gets_the_present_members(fakes, monkeypatch, way, is_reused):

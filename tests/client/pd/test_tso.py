@@ -241,7 +241,6 @@ def test_nobody_responds_by_the_deadline(fakes, with_pd, monkeypatch, wakes_late
     with_pd(cluster.endpoints, main)
 
 
-@pytest.mark.long(after=1)
 def test_a_short_deadline_ends_alone(fakes, with_pd) -> None:
     """The caller that sent the request gives up.
 

@@ -10,6 +10,8 @@ from pytikv.errors import Outcome, ServerError
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.wire.errors import RpcError
 
+pytestmark = pytest.mark.protobuf_runtime
+
 
 class Garbage:
     """Takes the place of a message, but is not valid protobuf."""

@@ -16,6 +16,8 @@ from pytikv.codec import api
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.wire.errors import RpcError, Status
 
+pytestmark = pytest.mark.protobuf_runtime
+
 
 @pytest.fixture(params=["v1", "v2"])
 def cluster(request, make_model):

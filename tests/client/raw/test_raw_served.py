@@ -25,10 +25,11 @@ from pytikv.wire.server_calls import ServerStream
 from tests.support.paths import ROOT
 from tests.support.windows import posix_only
 
+pytestmark = pytest.mark.python_version
+
 MODES = ["1", "1ttl", "2"]
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("mode", ["1", "2"])
 def test_splits_while_reading_and_writing(serving, mode: str) -> None:
     keys = [b"%04d" % n for n in range(600)]

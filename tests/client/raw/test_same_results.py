@@ -33,7 +33,6 @@ def kv(request, tmp_path, new_place) -> Iterator[pytikv.RawClient]:
         yield client
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 def test_single_keys(kv) -> None:
     assert kv.get(b"k") is None
     kv.put(b"k", b"v")
@@ -46,7 +45,6 @@ def test_single_keys(kv) -> None:
     assert kv.get(b"k") is None
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_batches_and_scans(kv) -> None:
     keys = [b"%04d" % n for n in range(1500)]
     kv.batch_put((key, b"v" + key) for key in keys)
@@ -73,7 +71,6 @@ def test_batches_and_scans(kv) -> None:
     assert list(kv.scan()) == []
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 def test_swaps(kv) -> None:
     assert kv.compare_and_swap(b"k", None, b"1") == (True, None)
     assert kv.compare_and_swap(b"k", b"0", b"2") == (False, b"1")
@@ -90,7 +87,6 @@ def test_a_swap_cannot_delete(kv) -> None:
     assert kv.get(b"k") == b"2"
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @only("kv", *backends("memory-1", "disk-1ttl", "served-2"))
 def test_reports(kv) -> None:
     kv = kv.with_options(atomic=False, max_key_size=1 << 20)  # leaves the limit to the store
@@ -104,14 +100,12 @@ def test_reports(kv) -> None:
         kv.coprocessor("x", "1", [(b"a", b"b")], b"")
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @only("kv", *backends("memory-1", "served-2"))
 def test_a_batch_larger_than_one_entry(kv) -> None:
     kv.batch_put({b"%02d" % n: b"x" * 1_000_000 for n in range(9)})
     assert len(list(kv.scan(keys_only=True))) == 9
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @only("kv", *backends("memory-2", "served-1"))
 def test_a_value_over_the_limit(kv) -> None:
     """The error has the same code everywhere, and the smaller values of a batch are written."""
@@ -127,7 +121,6 @@ def test_a_value_over_the_limit(kv) -> None:
     assert dict(kv.scan()) == {b"a": b"1", b"z": b"2"}
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 def test_ttl(kv, request) -> None:
     if request.node.callspec.params["kv"][1] == "1":
         with pytest.raises(UnsupportedByServer):
@@ -150,7 +143,6 @@ def test_ttl(kv, request) -> None:
     assert kv.get_ttl(b"d") in (68, 69, 70)
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 def test_column_families(kv) -> None:
     if kv.config.api_version == 2:
         with pytest.raises(pytikv.ConfigError, match="column families"):
@@ -198,7 +190,6 @@ def test_raw_data_in_the_families_of_transactions(kv, cf: str, request) -> None:
     assert (other.get(b"k"), other.batch_get([b"k"]), list(other.scan()), other.exists(b"k")) == (None, {}, [], False)
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 def test_atomic_mode(kv) -> None:
     atomic = kv.with_options(atomic=True)
     atomic.put(b"k", b"v")
@@ -232,7 +223,6 @@ def has_ttl(kv) -> bool:
     return True
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 def test_increment(kv) -> None:
     assert [kv.increment(b"n", by) for by in (1, 41, 0, -50)] == [1, 42, 42, -8]
     assert kv.get(b"n") == b"-8"
@@ -248,7 +238,6 @@ def test_increment(kv) -> None:
     assert 80 < kv.get_ttl(b"n") <= 102
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 def test_expire(kv) -> None:
     assert kv.expire(b"k", 100) is False
     assert kv.get(b"k") is None

@@ -188,7 +188,6 @@ def test_a_lost_response_never_counts_twice():
     simulate(scenario)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("call", [lambda kv: kv.increment(b"n", 10**6), lambda kv: kv.expire(b"n", 100)])
 def test_endless_contention_ends_at_the_deadline_without_a_write(call):
     async def scenario(rt, connect):
@@ -212,7 +211,6 @@ def test_endless_contention_ends_at_the_deadline_without_a_write(call):
     simulate(scenario)
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("seed", range(12))
 def test_an_election_during_one_attempt_does_not_end_the_call(seed):
     rng = random.Random(seed)
@@ -295,7 +293,6 @@ def test_the_errors_of_many_increments_do_not_add_up(clock_skew):
     simulate(scenario, clock_skew=clock_skew)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("refused", ["RawGet", "RawGetKeyTTL", "RawCompareAndSwap"])
 @pytest.mark.parametrize(
     "update",

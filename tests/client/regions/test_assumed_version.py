@@ -46,7 +46,6 @@ def test_a_write_is_not_acknowledged_outside_the_keyspace(new_place, caplog):
             db.snapshot().get(b"mail")
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("client", [pytikv.RawClient, pytikv.TransactionClient])
 @pytest.mark.parametrize(("mode", "options"), [("2", {}), ("1", {"api_version": 2})])
 def test_gc_neither_reports_nor_moves_a_safe_point_with_the_wrong_version(serving, mode, options, client):
@@ -116,7 +115,6 @@ def with_all_stores_down(world, mode, is_silent):
     return rt, revive
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("is_silent", [False, True], ids=["refusing", "silent"])
 @pytest.mark.parametrize(("mode", "options"), [("1", {}), ("2", {"api_version": 2})])
 def test_a_client_with_the_right_version_works_once_the_stores_are_back(mode, options, is_silent):

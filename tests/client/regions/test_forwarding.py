@@ -28,7 +28,6 @@ def drop_responses(scene, number):
 cuts = pytest.mark.parametrize("cut", [refuse, drop, drop_responses])
 
 
-@pytest.mark.long(after=1)
 @cuts
 @pytest.mark.parametrize("options", [{}, {"breaker": BreakerPolicy(min_calls=2, open_s=60.0, open_cap_s=60.0)}])
 def test_no_call_fails_and_later_calls_take_two_hops(play, cut, options):
@@ -57,7 +56,6 @@ def test_without_the_option_the_call_fails(play):
     play(script)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("cut", [refuse, drop])
 @pytest.mark.parametrize("own_stream", [False, True])
 def test_every_rpc_for_a_region_reaches_its_store(play, cut, own_stream, monkeypatch):
@@ -156,7 +154,6 @@ def test_calls_that_end_before_rpc_timeout_find_the_way_too(play, is_cancelled):
     play(script)
 
 
-@pytest.mark.long(after=2)
 @cuts
 @pytest.mark.parametrize("replica_read", ["leader", "prefer_leader"])
 def test_the_client_returns_to_the_direct_way(play, cut, replica_read):
@@ -204,7 +201,6 @@ def test_an_idle_client_tests_nothing(play):
     play(script)
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("after_hops", [0.5, 1.5, 2.5], ids=["before the forwarder", "behind it", "applied"])
 @pytest.mark.parametrize(("write", "is_silent"), [("put", False), ("put", True), ("put once", False), ("swap", True)])
 def test_a_write_whose_forwarder_dies_has_a_true_outcome(play, write, after_hops, is_silent):
@@ -312,7 +308,6 @@ def test_a_call_goes_on_after_waiting_for_the_connection_of_a_more_patient_call(
     play(script)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.breaks_connections
 @pytest.mark.parametrize("is_reset", [False, True], ids=["silent", "reset"])
 def test_no_write_is_sent_to_a_proxy_that_only_accepts_the_connection(play, is_reset):

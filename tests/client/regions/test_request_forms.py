@@ -22,6 +22,8 @@ from tests.support import every_call
 from tests.support.older_tikv import Later
 from tests.support.paths import ROOT
 
+pytestmark = pytest.mark.protobuf_runtime
+
 
 @pytest.fixture
 def place(new_place, monkeypatch):
@@ -68,7 +70,6 @@ def warnings_in(caplog, text):
 # --- requests ---------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.tikv(None, "8.5", "7.5", "5.4")
 @pytest.mark.parametrize("pessimistic", [False, True])
 def test_the_store_survives_a_write_over_the_locks_of_a_dead_client(db, pessimistic):
@@ -138,7 +139,6 @@ def test_the_older_server_notices_a_client_that_ignores_its_version(db, tikv_pro
 # --- versions ---------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=12)
 @pytest.mark.parametrize("feature", Feature)
 @pytest.mark.parametrize("version", ["", "unknown", "8"])
 def test_an_unknown_version_counts_as_the_oldest(feature, version):
@@ -163,7 +163,6 @@ def test_pd_is_asked_about_a_store_that_has_just_joined(place, db, version, is_r
         assert backend.supports(Feature.PIPELINED)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.tikv("5.4", "6.1", "6.5", None)
 def test_an_untested_version_connects_with_one_warning(place, tikv_profile, caplog):
     with place.connect() as db:
@@ -175,7 +174,6 @@ def test_an_untested_version_connects_with_one_warning(place, tikv_profile, capl
     assert warnings_in(caplog, "untested") == expected
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.own_server("imitates a release")
 @pytest.mark.tikv("6.1", "6.5")
 def test_doctor_reports_an_untested_version(place, tikv_profile):
@@ -220,7 +218,6 @@ def test_pessimistic_locks_are_listed_or_a_warning_says_why_not(db, tikv_has, ca
     assert len(warnings_in(caplog, "cannot see pessimistic locks")) == (0 if is_listed else 2)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.tikv(None, "7.5")
 def test_gc_is_safe_whether_or_not_it_finds_pessimistic_locks(db):
     db.run(lambda txn: txn.batch_put({b"idle": b"old", b"seat": b"old"}))

@@ -91,7 +91,6 @@ async def scan(kv):
 READS = {"get": lambda kv: kv.get(b"a"), "batch": lambda kv: kv.batch_get([b"a", b"b", b"k"]), "scan": scan}
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("read", "options", "is_slow_at_first"),
     [
@@ -118,6 +117,20 @@ def test_reads_leave_a_slow_leader_and_come_back(play, read, options, is_slow_at
         arrivals(scene)
         reads = len(await read_for(scene, 2.0, lambda: READS[read](kv)))
         assert arrivals(scene)[0] >= (reads / 6 if options.get("replica_read") == "mixed" else reads)
+
+    play(script)
+
+
+def test_a_read_that_needs_a_hedge_counts_against_the_leader(play):
+    """Three slow reads are enough. A hedged one counts too, although the leader's response is never timed."""
+
+    async def script(scene):
+        kv = await scene.connect(hedge_after_ms=20)
+        await read_for(scene, 0.5, lambda: READS["get"](kv))
+        scene.fleet.trouble(1).delay_seconds = 0.2
+        durations = await read_for(scene, 1.0, lambda: READS["get"](kv))
+        assert 0.02 < durations[0] < 0.2
+        assert max(durations[3:]) <= 2 * RTT_S + 1e-6
 
     play(script)
 

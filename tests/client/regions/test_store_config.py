@@ -132,7 +132,6 @@ def test_ttl_is_known_or_declared(model) -> None:
         rt.run(configs.require_ttl(store_id, True, until))
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("is_silent", [False, True])
 @pytest.mark.parametrize("down", [1, 2], ids=["old leader", "follower"])
 @pytest.mark.parametrize("mode", ["1", "1ttl"])
@@ -162,7 +161,6 @@ def test_only_the_store_that_gets_the_request_decides(mode: str, down: int, is_s
         assert ("RawGetKeyTTL" in names) is has_ttl
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("mode", ["1", "1ttl", "2"])
 def test_clients_adopt_the_version_of_the_stores(serving, mode: str) -> None:
     async def main(url: str) -> None:

@@ -38,7 +38,6 @@ async def client_of_failing_store(scene, monkeypatch, make_error):
     return kv
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("kind", HANG_UPS)
 def test_a_call_waits_for_the_election_if_a_proxy_hangs_up(play, monkeypatch, kind):
     async def script(scene):

@@ -37,7 +37,6 @@ def test_only_reads_and_writes_with_a_version_are_always_repeated(rpc):
     assert rpc.may_repeat(retry_lost_writes=True, is_forwarded=True) is not can_harm(rpc)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("rpc", "is_reset"), [*in_turn(TO_A_REGION.values(), [False]), *in_turn(ONE_OF_EACH_KIND, [True])], ids=name_of
 )
@@ -67,7 +66,6 @@ def test_a_request_that_a_frozen_forwarder_holds_is_repeated_only_if_it_is_harml
     play(script)
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("name", ["put", "delete", "batch_put", "batch_delete", "delete_range", "batch"])
 def test_no_call_reports_success_for_a_write_that_a_frozen_forwarder_holds(play, name):
     async def script(scene):
@@ -128,7 +126,6 @@ def test_a_copy_that_waits_in_a_cut_link_is_discarded_when_another_store_has_app
     play(script)
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("repeats", [False, True])
 def test_destroying_a_range_follows_retry_lost_writes(new_place, repeats):
     sent = []

@@ -57,7 +57,6 @@ async def sender_of(scene, rpc, **options):
     return stores, call
 
 
-@pytest.mark.long(after=4)
 @pytest.mark.parametrize(
     ("rpc", "repeats"), [*in_turn(TO_A_REGION.values(), [False]), *in_turn(ONE_OF_EACH_KIND, [True])], ids=name_of
 )
@@ -77,7 +76,6 @@ def test_a_request_that_may_be_repeated_follows_at_once_and_any_other_in_the_nex
     play(script)
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("cancel_after_s", [0.2, 9], ids=["cancelled", "timed out"])
 @pytest.mark.parametrize("rpc", dict.fromkeys([*ONE_OF_EACH_KIND, rpcs.RAW_SCAN]), ids=name_of)
 def test_calls_that_end_before_rpc_timeout_follow_too(play, rpc, cancel_after_s):

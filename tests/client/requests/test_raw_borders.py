@@ -69,7 +69,6 @@ def test_a_border_is_rounded_to_the_first_key_at_or_above_it():
 
 
 @pytest.mark.parametrize("seed", range(6))
-@pytest.mark.long(after=1, on_tikv=True)
 def test_transactions_agree_with_a_dict(new_place, leave_locks, tmp_path, monkeypatch, seed):
     monkeypatch.setattr(Visibility, "notice_s", 0.0)
     monkeypatch.setattr(locks, "PAGE", 1)

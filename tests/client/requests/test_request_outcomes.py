@@ -28,6 +28,8 @@ from pytikv.types import Store
 from pytikv.wire.errors import ConnectFailed, ConnectionLost, MessageTooLarge, RpcError, Status
 from tests.support.cases import only
 
+pytestmark = pytest.mark.protobuf_runtime
+
 LOST = "lost"
 
 
@@ -75,7 +77,6 @@ def kv(request, model):
 ENDS_AT_ONCE = {"incompatible_request", "FlashbackInProgress", "FlashbackNotPrepared", "raft_entry_too_large"}
 
 
-@pytest.mark.long(after=12)
 @pytest.mark.parametrize("kind", [*sorted(set(TABLE) - ENDS_AT_ONCE), ""])
 @pytest.mark.parametrize(("kv", "operation"), [("warm", "get"), ("warm", "put"), ("cold", "scan")], indirect=["kv"])
 def test_one_region_error_is_survived(model, kv, kind: str, operation: str) -> None:
@@ -102,7 +103,6 @@ def test_some_region_errors_end_the_call(model, kv, kind: str) -> None:
     assert caught.value.outcome is Outcome.NOT_APPLIED
 
 
-@pytest.mark.long(after=4)
 @only("kv", "cold")
 @pytest.mark.parametrize("kind", [*sorted(set(TABLE) - ENDS_AT_ONCE), "", "deadline"])
 def test_lasting_region_errors_end_within_the_budget(model, kv, kind: str) -> None:

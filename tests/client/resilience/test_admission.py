@@ -20,7 +20,6 @@ def far_away(scene, seconds=0.05):
     scene.world.network.set_link(Link(seconds, seconds), store_name(1), "client")
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("name", "options"),
     [
@@ -105,7 +104,6 @@ def test_admission_by_one_store_does_not_count_at_another(play):
     play(script)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("pessimistic", [False, True])
 def test_a_transaction_with_many_requests_commits_through_one_slot(new_place, pessimistic):
     pairs = {b"key%03d" % number + b"-" * 300: b"v" * 300 for number in range(300)}

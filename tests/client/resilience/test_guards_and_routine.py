@@ -121,7 +121,6 @@ def test_locks_of_a_rollback_during_an_outage_go_soon_after_it(fleet, rt, option
     run(fleet, rt, AsyncTransactionClient, options, use)
 
 
-@pytest.mark.long(after=2)
 @each_guard
 def test_an_own_async_commit_does_not_refuse_a_lock_without_waiting(fleet, rt, options):
     async def slow_commits(rpc, proceed):
@@ -169,7 +168,6 @@ def read_moved_regions(fleet, rt, options, times):
     return run(fleet, rt, AsyncRawClient, {**options, "interceptors": (moved,)}, use)
 
 
-@pytest.mark.long(after=1)
 @breaker_and_others
 def test_a_batch_finds_many_regions_that_have_moved(fleet, rt, options):
     assert read_moved_regions(fleet, rt, options, times=1) == {}
@@ -212,7 +210,6 @@ def test_waits_for_a_lock_do_not_count_against_the_store(fleet, rt, options, hol
     run(fleet, rt, AsyncTransactionClient, options, use)
 
 
-@pytest.mark.long(after=1)
 @each_guard
 def test_a_large_call_does_not_open_the_breaker_by_itself(fleet, rt, options):
     fleet.trouble(1).delay_seconds = 1.2
@@ -238,7 +235,6 @@ def test_many_slow_calls_with_several_parts_open_the_breaker(fleet, rt):
 # --- views ------------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(("after", "slow_from"), [(5, 0), ("p95", 90)])
 def test_views_share_the_times_and_the_ratio_of_hedged_reads(fleet, rt, after, slow_from):
     sent = []

@@ -10,7 +10,6 @@ LONGEST_WAIT_S = 2.2
 """The longest pause between two attempts of a call, plus the attempt itself."""
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("down_s", [0.2, 4.0])
 def test_a_store_that_moves_is_found_immediately(down_s: float) -> None:
     async def script(run: LoadRun) -> None:

@@ -9,6 +9,8 @@ import pytest
 from pytikv.client.connections import rpcs
 from pytikv.client.resilience.guard import _is_busy
 
+pytestmark = pytest.mark.protobuf_runtime
+
 
 @pytest.mark.parametrize("rpc", rpcs._ALL, ids=lambda rpc: rpc.name)
 def test_a_busy_store_is_recognized_in_the_response_to_every_rpc(rpc):

@@ -60,7 +60,6 @@ class SlowStore:
         return await proceed(rpc)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("replica_read", "seconds", "attempts"), [("leader", 28, 1), ("mixed", 12, 1), ("mixed", 28, 2)]
 )
@@ -108,7 +107,6 @@ def open_for(rt, name: str, *interceptors):
     return kind._open(rt, URL, {"api_version": 1, "interceptors": interceptors, "retry_lost_writes": True})
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("stores", [1, 3])
 @pytest.mark.parametrize("name", OTHER_CALLS)
 def test_a_late_request_gets_the_rest_of_its_calls_time(world, rt, name, stores) -> None:
@@ -187,7 +185,6 @@ def test_a_call_outlasts_a_store_that_drops_requests_for_a_while(world, rt) -> N
 # --- connect ----------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("refused", [b"/pdpb.PD/GetMembers", b"/pdpb.PD/GetAllStores"])
 @pytest.mark.parametrize(("election_s", "succeeds"), [(15, True), (40, False)])
 def test_connect_waits_for_an_election_once_a_member_has_responded(

@@ -64,7 +64,6 @@ async def roll_back(txn):
     await txn.rollback()
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("options", [{}, {"bulkhead": 8}], ids=["alone", "with a bulkhead"])
 @pytest.mark.parametrize("work", [read, write, roll_back])
 def test_the_owner_passes_its_waiters(fleet, work, options):

@@ -15,6 +15,8 @@ from pytikv.model.bulk import load
 from pytikv.model.patterns import Counter, Lease
 from pytikv.model.patterns.sweeper import Sweeper
 
+pytestmark = pytest.mark.python_version
+
 
 @dataclass
 class Seat:

@@ -12,6 +12,8 @@ from pytikv.model import Sequence, Table
 from pytikv.model.patterns import GroupCommit, Lease
 from tests.support.round_trips import simulate, trips_of
 
+pytestmark = pytest.mark.python_version
+
 MEMORY = "embedded://:memory:"
 TINY = {"causal": True, "max_entry_bytes": 1, "max_txn_bytes": 1}
 

@@ -13,6 +13,8 @@ from pytikv.model.patterns import Lease
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from tests.support.rivals import as_rival
 
+pytestmark = pytest.mark.python_version
+
 
 @pytest.fixture(autouse=True, params=["true", "false"], ids=["strict", "not strict"])
 def strict(request, monkeypatch):

@@ -6,6 +6,8 @@ import pytikv
 from pytikv.client.regions.features import Feature
 from tests.support.rivals import as_rival
 
+pytestmark = pytest.mark.python_version
+
 
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.needs(Feature.LISTED_PESSIMISTIC_LOCKS)

@@ -15,6 +15,8 @@ from tests.support.places import place
 from tests.support.rivals import as_rival
 from tests.support.round_trips import simulate, trips_of
 
+pytestmark = pytest.mark.python_version
+
 __all__ = ["place"]
 
 CALLS = {

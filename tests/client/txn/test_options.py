@@ -10,6 +10,8 @@ from pytikv.client.txn.backend.interface import DEFAULT_CONTEXT, RequestContext
 from pytikv.client.txn.options import ReadOptions, TxnOptions, read_options, txn_options
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
+pytestmark = pytest.mark.python_version
+
 
 @pytest.mark.parametrize(
     ("options", "words"),

@@ -15,6 +15,8 @@ from pytikv.model import Table
 from tests.support.recording_sink import recorder
 from tests.support.rivals import as_rival
 
+pytestmark = pytest.mark.python_version
+
 __all__ = ["recorder"]
 
 KEYS = [bytes(key) for size in (1, 2) for key in itertools.product(b"\0a\xfe", repeat=size)]

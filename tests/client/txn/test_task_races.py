@@ -7,7 +7,7 @@ import pytest
 
 import pytikv
 
-pytestmark = pytest.mark.parametrize("strict", [True, False])
+pytestmark = [pytest.mark.parametrize("strict", [True, False]), pytest.mark.python_version]
 
 
 def stored_by(function, strict):

@@ -9,6 +9,8 @@ from pytikv.client.watch.stores import Holder
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from tests.support.txn_world import simulated
 
+pytestmark = pytest.mark.python_version
+
 
 async def leave_lock(node, key, ttl_ms, op="Put"):
     """Prewrite a key, and return the start_ts."""

@@ -22,7 +22,6 @@ from tests.support.feed_calls import mutation, rows_of
 both_orders = pytest.mark.parametrize("ordered", [True, False])
 
 
-@pytest.mark.long(after=1)
 @both_orders
 @pytest.mark.tikv(None, "6.5")
 def test_nothing_is_missed_through_splits_errors_and_cut_streams(play, ordered):
@@ -49,7 +48,6 @@ def test_nothing_is_missed_through_splits_errors_and_cut_streams(play, ordered):
     play(test)
 
 
-@pytest.mark.long(after=1)
 @both_orders
 @pytest.mark.parametrize("first", ["source", "target"])
 def test_nothing_is_missed_or_repeated_through_a_merge(play, ordered, first):
@@ -284,7 +282,6 @@ def test_a_watch_advances_and_tells_the_reason_while_no_remedy_reaches_the_lock(
     play(test)
 
 
-@pytest.mark.long(after=1)
 @both_orders
 @pytest.mark.tikv(None, "6.5")
 def test_a_slow_reader_is_unsubscribed_and_catches_up_within_its_buffer(play, ordered, tikv_profile):

@@ -19,6 +19,8 @@ from tests.support.serving import Serving
 from tests.support.waiting import until, until_async
 from tests.support.windows import press_ctrl_c
 
+pytestmark = pytest.mark.python_version
+
 
 def is_waiting(watch):
     core = getattr(watch, "_core", None) or getattr(watch, "target", watch)
@@ -26,7 +28,6 @@ def is_waiting(watch):
     return arrival is not None and bool(arrival._wakers)
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 def test_closing_the_watch_ends_a_waiting_loop_and_closing_the_client_raises(db, watcher):
     with concurrent.futures.ThreadPoolExecutor(3) as pool:
         watches = [watcher.watch() for _ in range(3)]
@@ -42,7 +43,6 @@ def test_closing_the_watch_ends_a_waiting_loop_and_closing_the_client_raises(db,
         watches[2].close()
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 def test_a_deadline_ends_the_wait_but_not_the_watch(db, watcher):
     with watcher.watch() as changes:
         with pytikv.deadline(0.01), pytest.raises(pytikv.DeadlineExceeded):
@@ -57,6 +57,7 @@ def signal_when_waiting(watch):
     return thread
 
 
+@pytest.mark.windows
 def test_ctrl_c_ends_the_wait_and_a_signal_handler_may_close_the_watch(db):
     with db.watch() as changes:
         thread = signal_when_waiting(changes)
@@ -92,7 +93,6 @@ def test_cancelling_ends_the_wait_and_loses_nothing(place, db):
     asyncio.run(main())
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_forked_child_cannot_read_the_watch_or_end_it(db):
     with db.watch() as changes:
         write(db, {b"a": b"1", b"b": b"1"})
@@ -145,7 +145,6 @@ def test_bad_arguments_are_named(arguments, text):
         db.watch(**arguments)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("is_served", [False, True])
 def test_api_v1_needs_an_option_and_a_range_without_keys_that_begin_with_r(quick, connect, is_served):
     with Serving("1", feed=QUICK) as server:

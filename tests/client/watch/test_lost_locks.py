@@ -98,7 +98,6 @@ def test_the_store_counts_the_lock_for_a_later_subscription(new_place, quick, mo
                 assert (watch.poll(), watch.resume_ts) == (None, lost_ts)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.tikv(None, "7.5")
 @pytest.mark.needs(OWN_REGIONS)
 def test_a_lock_outside_the_range_holds_a_watch_back_only_on_older_stores(db, tikv_has):
@@ -113,7 +112,6 @@ def test_a_lock_outside_the_range_holds_a_watch_back_only_on_older_stores(db, ti
         assert keys_up_to(watch, commit_ts) == [b"order_1"]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("begins_later", [False, True])
 def test_a_watch_goes_on_after_a_range_delete_has_removed_a_lock(db, begins_later, monkeypatch):
     # Other clients leave no note, and do not wait for locks.
@@ -137,7 +135,6 @@ def test_a_given_start_ts_leaves_no_lost_lock(db, monkeypatch):
         assert keys_up_to(watch, write(db, {b"order_2": b"placed"})) == [b"order_1", b"order_2"]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("options", [{}, {"causal": True}, {"one_pc": False}, {"pessimistic": True}])
 def test_no_transaction_begins_at_the_commit_timestamp_before_it(db, options):
     for _ in range(20):

@@ -196,7 +196,6 @@ class Run:
         self.frontier.spill.clear()
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("ordered", [True, False])
 @pytest.mark.parametrize(("limit", "buffers_in_file"), [(1 << 20, 256), (4096, 0), (4096, 2), (4096, 256)])
 def test_every_version_is_delivered_once_within_the_buffer(monkeypatch, ordered, limit, buffers_in_file):

@@ -9,7 +9,6 @@ from tests.client.watch.conftest import read_up_to, told, write
 DELETED = "has removed keys of the watched range"
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("ordered", [True, False])
 def test_delete_range_gives_a_change_for_each_key(db, ordered):
     before = write(db, {b"u_a": b"1", b"u_b": b"2", b"u_c": b"3"})
@@ -21,7 +20,6 @@ def test_delete_range_gives_a_change_for_each_key(db, ordered):
         assert sorted(told(read_up_to(changes, db.current_timestamp()))) == deletes
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("ordered", [True, False])
 def test_a_position_before_a_destroyed_range_cannot_be_resumed(db, ordered):
     before = write(db, {b"u_a": b"1"})

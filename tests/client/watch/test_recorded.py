@@ -10,6 +10,8 @@ from pytikv.codec import memcomparable
 from tests.support import recorded_feeds
 from tests.support.recorded_feeds import to_bytes
 
+pytestmark = pytest.mark.protobuf_runtime
+
 NOT_FOR_WATCHES = ("s11", "s16", "s22", "s23")
 """Raw data, history with holes, and API v1: a watch never makes these requests."""
 WRITES = ("put", "del", "ins")
@@ -75,7 +77,6 @@ def replay(recording):
     return all_of_them
 
 
-@pytest.mark.long(after=6)
 @pytest.mark.parametrize("name", [name for name in recorded_feeds.NAMES if not name.startswith(NOT_FOR_WATCHES)])
 def test_each_subscription_has_the_written_changes_up_to_its_resolved_timestamp(name):
     recording = recorded_feeds.load(name)

@@ -19,7 +19,6 @@ each_once = pytest.mark.parametrize(("place", "connect"), in_turn(PLACES, TWINS)
 each_once_crosswise = pytest.mark.parametrize(("place", "connect"), in_turn(PLACES, TWINS[::-1]), indirect=True)
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 def test_changes_come_in_commit_order_with_their_old_values(db, watcher):
     write(db, {b"u_a": b"before"})
     db.split([b"u_b"])
@@ -63,7 +62,6 @@ def test_a_watch_from_a_resume_ts_repeats_only_the_unfinished_transaction(db, wa
         assert told(take(changes, 2)) == [(b"a", b"2", b"1"), (b"b", b"2", None)]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @each_once
 def test_transactions_are_whole_and_marks_come_while_nothing_changes(db, watcher):
     db.split([b"k0300"])
@@ -82,7 +80,6 @@ def test_transactions_are_whole_and_marks_come_while_nothing_changes(db, watcher
     assert [txn.resume_ts for txn in found] == sorted(txn.resume_ts for txn in found)
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 def test_an_unordered_watch_does_not_wait_for_a_lock_and_lag_names_the_lock(db, watcher):
     with watcher.watch(ordered=False) as at_once, watcher.watch() as ordered:
         locked = _leave_locks(db, [b"held"])
@@ -112,7 +109,6 @@ def test_each_keyspace_has_its_own_changes(place, db, connect):
         assert told(read_up_to(watch, last)) == [(b"", b"first", None), (b"\xff\xff", b"last", None)]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @each_once_crosswise
 @pytest.mark.parametrize("ordered", [True, False])
 def test_a_backlog_over_the_buffer_comes_whole(db, watcher, ordered):
@@ -123,7 +119,6 @@ def test_a_backlog_over_the_buffer_comes_whole(db, watcher, ordered):
         assert len(read_up_to(changes, last)) == 30
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("place", "connect", "one_pc"), in_turn(PLACES, TWINS, [True, False]), indirect=["place", "connect"]
 )
@@ -139,7 +134,6 @@ def test_an_ordered_watch_delivers_transactions_of_several_buffers_whole(db, wat
                 assert [[change.key for change in txn.changes] for txn in found] == [keys] * 3
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @each_once
 def test_a_transaction_over_eight_buffers_ends_the_watch_after_all_earlier_changes(db, watcher):
     with watcher.watch(buffer_bytes=4096) as changes:
@@ -188,7 +182,6 @@ def collect(db):
     return db.gc_state().txn_safe_point
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @each_once_crosswise
 def test_only_done_moves_the_barrier_and_a_start_below_the_safe_point_is_an_error(db, watcher):
     with watcher.watch(keep="mailer") as changes:
@@ -219,7 +212,6 @@ def test_the_lock_of_a_dead_client_is_resolved(db, watcher):
         until(lambda: not db.list_locks())
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("ordered", [True, False])
 @pytest.mark.own_server("the witness reads our store's engine")
 def test_the_witness_notices_a_lost_row(db, witness, monkeypatch, ordered):

@@ -17,8 +17,6 @@ from tests.model.migrations.runner.shop import Folder, rows
 from tests.support.cases import each_pair
 from tests.support.table_parts import record_access_of
 
-pytestmark = pytest.mark.long(after=2)
-
 Writer = dataclass("Writer", id=int)
 Essay = dataclass("Essay", id=int, author=int | None, editor=(int | None, None))
 TABLES = """
@@ -181,7 +179,6 @@ def test_a_delete_that_finish_overtakes_does_not_follow_the_old_rule(
     assert essays.select().order_by("id").values("author").all(db) == [None if new else 1, 3]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("field", ["author", "owner"])
 @pytest.mark.parametrize(("old", "new"), list(itertools.permutations(["cascade", "set_null", "restrict"], 2)))
 def test_a_release_that_runs_before_apply_does_not_follow_the_old_rule(db, tmp_path, old, new, field):

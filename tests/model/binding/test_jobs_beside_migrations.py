@@ -14,9 +14,6 @@ from tests.support.concurrent_migrations import RELEASES, ROWS, clients, deploy,
 __all__ = ["clients"]
 
 
-pytestmark = pytest.mark.long(after=1)
-
-
 def keys_of_items(db):
     schema = tables()[1].schema
     return [key for key, _ in db.snapshot().scan(b"", b"\xff") if schema.is_entry(key)]

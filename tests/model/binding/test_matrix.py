@@ -136,9 +136,7 @@ CASES = [
 ]
 
 
-def matrix(test):
-    cases = pytest.mark.parametrize(("kind", "storage", "view"), CASES)
-    return pytest.mark.long(after=1)(cases(test))
+matrix = pytest.mark.parametrize(("kind", "storage", "view"), CASES)
 
 
 @contextlib.contextmanager

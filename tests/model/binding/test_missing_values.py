@@ -16,8 +16,6 @@ from pytikv.model.schema.definition.fit import fit
 from tests.model.binding.stores import dataclass, model, users, validating_model
 from tests.support.table_parts import record_access_of
 
-pytestmark = pytest.mark.long(after=1)
-
 Card = model("Card", kind=(Literal["card"], "card"), number=str)
 Bank = model("Bank", kind=(Literal["bank"], "bank"), number=str)
 UNIONS = [Bank | Card, Annotated[Bank | Card, pydantic.Field(discriminator="kind")]]

@@ -9,8 +9,6 @@ from pytikv.model import SchemaError, Table
 from tests.model.binding.stores import model, struct
 from tests.model.migrations.runner.shop import Folder
 
-pytestmark = pytest.mark.long(after=1)
-
 
 class Stay(NamedTuple):
     nights: list[int]

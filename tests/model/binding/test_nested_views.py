@@ -95,7 +95,6 @@ def test_elements_that_look_alike_are_not_confused_until_their_field_is_to_be_dr
     assert [line.size for line in whole.get(db, 1).lines] == ["S", ""]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", [dataclass, validating_model])
 def test_extra_members_of_nested_models_survive_a_view_and_a_backfill(db, kind):
     class Open(pydantic.BaseModel, extra="allow"):

@@ -44,7 +44,6 @@ def codec_of(kind, shape, steps, codec):
     return BoundCodec(record_access_of(table), schema, fit(schema_of(table), schema)), record
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize(("shape", "steps", "name"), CASES)
 def test_both_paths_agree(shape, steps, name):
     at = CASES.index((shape, steps, name))
@@ -62,7 +61,6 @@ def test_both_paths_agree(shape, steps, name):
             assert body.may_have_omitted(stored)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("shape", ["record", "optional", "list", "dict"])
 @pytest.mark.parametrize("name", ["json", "msgpack"])
 def test_ordinary_rows_take_the_fast_path(shape, name):

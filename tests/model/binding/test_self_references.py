@@ -24,7 +24,6 @@ def script(request, db):
     return table, lambda id, boss: table.cls(id=id, **{field: boss})
 
 
-@pytest.mark.long(after=5)
 @pytest.mark.parametrize(("last_boss", "has_drafts"), [(None, False), (1, False), (1, True)])
 def test_a_load_waits_for_parents_that_come_later(db, script, last_boss, has_drafts, monkeypatch):
     if has_drafts:
@@ -37,7 +36,6 @@ def test_a_load_waits_for_parents_that_come_later(db, script, last_boss, has_dra
     assert table.check(db).problems == []
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_batch_writes_parents_first(db, script):
     table, record = script
     rows = [*(record(id, id + 1) for id in range(1, 12)), record(12, None)]

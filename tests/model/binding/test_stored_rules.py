@@ -132,7 +132,6 @@ def test_ids_fill_a_renamed_key(db):
     assert old.get(db, new.insert(db, new.cls()).number) == old.cls(id=1)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("on_delete", ["cascade", "set_null", "restrict"])
 def test_a_delete_follows_references_that_the_program_does_not_declare(db, on_delete):
     parents = users()

@@ -13,8 +13,6 @@ from pytikv.model.schema.definition.declared import schema_of
 from tests.model.binding.stores import dataclass, managed, model, struct, users, validating_model
 from tests.model.migrations.runner.shop import Folder
 
-pytestmark = pytest.mark.long(after=1)
-
 DAY = datetime.date(2020, 1, 1)
 Card = model("Card", kind=(Literal["card"], "card"), cents=int)
 Bank = model("Bank", kind=(Literal["bank"], "bank"), cents=int, iban=(str, ""))

@@ -46,7 +46,6 @@ def test_one_table_serves_stores_at_different_migrations(new_place):
         assert table.get(renamed, 1) == table.cls(id=1, email="old", plan="free")
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("kind", "options"), in_turn(KINDS, [{}, {"keys": "text"}, {"codec": "msgpack", "compress": True}])
 )
@@ -103,7 +102,6 @@ def test_a_commit_notices_a_new_schema(db, was_managed):
     assert table.get(db, 1) is None
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize(
     ("narrow", "wide", "good", "bad"),
     [

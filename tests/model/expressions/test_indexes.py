@@ -308,6 +308,15 @@ def test_by_computes_the_parts_of_a_unique_index(db):
         users.by(db, email=5)
 
 
+def test_by_computes_nothing_from_none_or_from_an_element_of_a_list(db):
+    users = Table("user", User, key="id", unique=[LOGIN, Index("tags", c.email.lower(), each="tags")])
+    users.put(db, ANN)
+    assert users.by(db, tags="a", email="ANN@X") == ANN
+    assert users.by(db, tags="z", email="ANN@X") is None
+    with pytest.raises(RowError, match="several rows with None in index 'login'"):
+        users.by(db, email=None)
+
+
 def test_by_prefers_the_field_itself_and_does_not_choose_between_computed_parts(db):
     assert filled(db, unique=[LOGIN, "email"]).by(db, email="ANN@x") == OLD_ANN
     twice = Table("twice", User, key="id", unique=[c.email.lower(), c.email.casefold()])

@@ -122,7 +122,6 @@ def stored(condition):
     return of_json
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("seed", range(8))
 def test_a_check_passes_where_that_of_sqlite_does(seed):
     rng = random.Random(seed)
@@ -137,7 +136,6 @@ def test_a_check_passes_where_that_of_sqlite_does(seed):
         assert list(filter(check_test(stored(eval(source))), rows)) == accepted, source
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("seed", range(4))
 def test_a_partial_index_has_the_rows_that_select_finds(db, seed):
     rng = random.Random(seed)

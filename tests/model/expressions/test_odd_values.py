@@ -109,7 +109,6 @@ def test_a_check_takes_unset_for_none(db, created):
         patches.put(db, Patch(2, a=1))
 
 
-@pytest.mark.long(after=1)
 def test_a_partial_index_over_unset_changes_no_answer(db, created):
     c, values = columns(Patch), [msgspec.UNSET, None, 1]
     rows = [Patch(id, a, b, Inner(b)) for id, (a, b) in enumerate(itertools.product(values, values))]

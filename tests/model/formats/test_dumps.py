@@ -173,7 +173,6 @@ CLASSES = {
 }
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("name", ["pg-typed-text.txt", "pg-typed-csv.txt"])
 @pytest.mark.parametrize("kind", CLASSES)
 def test_bytea_intervals_and_arrays(db, kind, name):
@@ -219,7 +218,6 @@ ALIKE = {
 }
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("case", ALIKE)
 def test_a_file_takes_no_notation_from_its_neighbour(db, notes, tmp_path, case):
     *texts, first = ALIKE[case]
@@ -253,7 +251,6 @@ APART = {
 }
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("case", APART)
 def test_files_of_different_programs_are_read_as_they_are_alone(db, notes, tmp_path, case):
     for name, text in APART[case].items():

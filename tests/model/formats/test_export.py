@@ -37,7 +37,6 @@ def numbers(lines: bytes) -> list[int]:
 BY_KEY = [*range(0, 200, 2), *range(1, 200, 2)]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_json_lines_round_trip(driver: Any, tmp_path: Path) -> None:
     driver.do(load(driver.db, flights, made(200)))
     target = tmp_path / "out.jsonl"
@@ -244,7 +243,6 @@ def test_the_first_part_after_those_of_an_export_is_a_surplus_one(db, tmp_path):
         export(db, flights, tmp_path, format="csv")
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("is_first_release", [False, True])
 @pytest.mark.parametrize("name", ["out.csv", "out"])
 def test_an_export_of_an_earlier_version_is_resumed(db, tmp_path, is_first_release, name):

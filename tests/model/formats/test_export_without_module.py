@@ -90,7 +90,6 @@ def test_generated_records_load_back_unless_the_export_is_refused(db, tmp_path_f
         assert exposed(back) == exposed(record) or (is_widened and is_kept(record, back)), suffix
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @each_format
 def test_urls_and_secrets_load_back(db, name, tmp_path, suffix):
     cls = class_of("pydantic", site=(pydantic.HttpUrl, ...), secret=(pydantic.SecretStr | None, None))
@@ -101,7 +100,6 @@ def test_urls_and_secrets_load_back(db, name, tmp_path, suffix):
     assert (report.errors, report.notes, copy.select().all(db)) == ([], [], rows)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @each_format
 def test_nested_structs_with_other_stored_names_load_back(db, name, tmp_path, suffix):
     part = class_of("struct", in_grams=(int, 0))
@@ -124,7 +122,6 @@ def test_an_unset_field_is_not_exported_as_none(db, name, tmp_path, suffix):
         exported(db, name, tmp_path, suffix)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @each_value(each_format, each_kind)
 def test_new_fields_load_back(db, name, tmp_path, suffix, kind):
     older = class_of(kind, kg=(float, 0.0))
@@ -141,7 +138,6 @@ def test_new_fields_load_back(db, name, tmp_path, suffix, kind):
     assert re.search(r"the source has '\w+', '\w+', '\w+', which the class would drop", str(refused.error))
 
 
-@pytest.mark.long(after=1)
 @each_format
 def test_a_row_without_its_upgrade_is_refused(tmp_path, suffix):
     with pytikv.TransactionClient.connect("embedded://:memory:") as db:

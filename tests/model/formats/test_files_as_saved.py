@@ -358,7 +358,6 @@ def test_a_text_that_only_looks_like_null_is_kept_if_the_field_allows_no_none(db
     assert rows == [cls(1, cell, cell)]
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @each_pair(
     pytest.mark.parametrize("kind", TABLES),
     pytest.mark.parametrize("header", ["id,name,share", '"id","name","share"']),
@@ -387,7 +386,6 @@ def amounts_loaded(db, path, monkeypatch, kind, texts, *, is_piped, **options):
     return TABLES[kind].select().all(db), report
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 @each_pair(
     pytest.mark.parametrize("kind", ["Order", "OrderModel"]),
     pytest.mark.parametrize("name", ["x.csv", "x.jsonl"]),

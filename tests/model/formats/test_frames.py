@@ -151,7 +151,6 @@ def test_a_relation_of_duckdb(loaded):
     assert str(row.price) == "1.50"
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("name", "values", "reason"),
     [

@@ -31,7 +31,6 @@ def is_sound(db: Any) -> bool:
     return bool(flights.check(db).is_sound)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_records_are_loaded_with_their_indexes(driver: Any) -> None:
     rows = made(200)
     seen = []
@@ -157,7 +156,6 @@ class Killed(Exception):
     """The process is killed here."""
 
 
-@pytest.mark.long(after=1)
 @each_value(pytest.mark.parametrize("after", [1, 3, 7]), every_driver)
 def test_a_killed_load_is_resumed_from_its_checkpoint(driver: Any, tmp_path: Path, after: int) -> None:
     path, state = tmp_path / "rows.jsonl", tmp_path / "state"

@@ -8,6 +8,8 @@ from pytikv.model.bulk import load
 from pytikv.model.export import export
 from tests.support.messages import message
 
+pytestmark = pytest.mark.protobuf_release
+
 Row = message(
     "int32 id = 1; int64 age = 2; bool ok = 3; Color color = 4; repeated google.protobuf.Struct notes = 5; "
     "optional int32 rank = 6",

@@ -13,6 +13,8 @@ from pytikv.model.bulk import load
 from pytikv.model.export import export
 from tests.support.messages import message
 
+pytestmark = pytest.mark.protobuf_release
+
 Row = message(
     """int64 id = 1; bytes photo = 2; float stars = 3; State state = 4; repeated State history = 5;
     repeated string tags = 6; oneof contact string email = 7; oneof contact string phone = 8;

@@ -87,7 +87,6 @@ def table_of(kind, hint, prefix=b""):
     return Table("row", record_class(kind, id=(int, 1), value=(hint | None, None)), key="id", prefix=prefix)
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_name_in_any_row_stops_the_load(db, source, kind):
     table = table_of(kind, list[record_class(kind, city=(str | None, None))])

@@ -68,7 +68,6 @@ class Event:
     at: datetime.datetime
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("writer", [by_pyarrow, by_polars, by_duckdb])
 @posix_only("Windows forbids a folder whose name ends with a dot")
 def test_values_of_every_type_come_back_from_nested_folders(db, tmp_path, writer):

@@ -79,7 +79,6 @@ def interrupt(report):
     raise Interrupted
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("kind", ["dicts", "csv", "jsonl"])
 def test_each_note_of_a_load_is_logged_once(call, shops, tmp_path, caplog, kind):
     report = call(load, shops, source_of([{"id": 1}, {"id": 2}], kind, tmp_path), max_bytes=1)
@@ -96,7 +95,6 @@ def test_a_load_that_ends_early_still_names_the_fields_that_its_source_lacks(db,
     assert caplog.text.count(LACKS_PHONE) == 2
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("cls", [Shop, ShopStruct, ShopModel, OpenShop])
 @pytest.mark.parametrize("kind", ["dicts", "jsonl"])
 def test_a_load_stops_exactly_if_a_value_would_be_dropped(db, tmp_path, cls, kind):

@@ -61,21 +61,18 @@ def test_calculated_amounts_have_no_binary_error(db, path):
     assert report.notes == []
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_float_keeps_all_digits_and_nothing_is_rounded_to_an_int(db, path):
     found, report = loaded(db, path, [float, Any, D, int], [[1 / 3, 1 / 3, 1 / 3, 1], [1, 1, 1, 434.9999999999]])
     assert found == [(1 / 3, 1 / 3, D("0.333333333333333"), 1)]
     assert "not a whole number" in report.errors[0].reason
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_lost_cents_are_reported_once(db, path):
     found, report = loaded(db, path, [D], [[12345678901234.56], [22345678901234.56]])
     assert found[0] == (D("12345678901234.6"),)
     assert [note.split(",")[0] for note in report.notes] == ["12345678901234.56 is rounded to 15 digits"]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_code_is_its_text_for_a_text_and_its_number_for_a_number(db, path):
     found, _ = loaded(db, path, [str, str | None, Branch, int, float, D], [[ZIP_CODE] * 6])
     assert found == [("02494", "02494", Branch.NEEDHAM, 2494, 2494.0, D(2494))]
@@ -112,19 +109,16 @@ AMOUNTS = {
 }
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_formats_for_codes_are_applied(db, path):
     found, _ = loaded(db, path, [str], [[code] for code in CODES])
     assert found == [(code.shown,) for code in CODES]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_other_formats_change_nothing_and_no_format_hides_digits(db, path):
     found, _ = loaded(db, path, [str, str], [[amount, ZIP_CODE] for amount in AMOUNTS])
     assert found == [(text, "02494") for text in AMOUNTS.values()]
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("id", [14, 27, 31, 36, 50, 55, 57, 58])
 def test_built_in_formats_of_east_asia_are_dates(db, tmp_path, id):
     path = write_workbook(tmp_path / "a.xlsx", [["id", "c0"], [1, Formatted(45761, "mm-dd-yy", "")]])
@@ -143,7 +137,6 @@ LAYOUTS = {
 }
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_the_parts_of_a_workbook_may_be_anywhere(db, tmp_path, layout):
     path = write_workbook(tmp_path / "download", [["id", "c0"], [1, ZIP_CODE], [2, ERROR]], format="xlsx")

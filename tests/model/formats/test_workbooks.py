@@ -48,7 +48,6 @@ def rows_of(db, table):
     return table.select().all(db.snapshot())
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_cells_keep_their_values(db, items, path):
     day, at = datetime.date(2026, 3, 4), datetime.datetime(2026, 3, 4, 9, 30, 15)
     first = Item(1, "007", D("1.234"), 0.1, True, day, at, datetime.time(9, 30), datetime.timedelta(hours=30))
@@ -90,7 +89,6 @@ class Article:
     code: str = ""
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("format", ["xlsx", "xls", "ods"])
 def test_a_workbook_of_libreoffice(db, format):
     table, day, hour = Table("article", Article, key="id"), datetime.date(2026, 3, 25), datetime.timedelta(hours=1)
@@ -129,7 +127,6 @@ def test_an_early_date_is_not_taken_for_a_time_of_day(db, items, tmp_path, forma
     assert ["before 1900" in reason for _, reason in report.errors] == [True] * 4
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_duration_of_any_length_is_no_text(db, items, path):
     cells = [*(datetime.timedelta(hours=hours) for hours in (23, 24, 29, 30, 99, 100, -6, -30)), "PT30H00M00S"]
     load(db, items, write_workbook(path, [["id", "code"], *enumerate(cells)]))
@@ -137,14 +134,12 @@ def test_a_duration_of_any_length_is_no_text(db, items, path):
     assert [row.code for row in rows_of(db, items)] == [*texts, "PT30H00M00S"]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_number_that_excel_may_have_cut_to_15_digits_is_reported_once(db, items, path):
     report = load(db, items, write_workbook(path, [["id"], [10**15 - 10], [4111111111111110], [4111111111111120]]))
     assert report.rows == 3
     assert [note.split(",")[0] for note in notes_of(report)] == ["4111111111111110 may have lost its last digit"]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_the_header_is_found_as_in_csv(db, items, path):
     rows = [[]] * 25 + [[None, None, "Stock"], [], [None, None, " ID", "Code ", None, "remark"]]
     rows += [[None, None, 1, " a ", 5, "x"], [], [None, None, "one"]]
@@ -156,7 +151,6 @@ def test_the_header_is_found_as_in_csv(db, items, path):
     assert notes_of(report) == ["line 26 is above the header and is ignored"]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_error_cells_and_lost_digits_make_bad_rows(db, items, path):
     rows = [
         [None, "id", "code", "price", "remark"],
@@ -219,7 +213,6 @@ def test_the_format_of_texts_does_not_apply_to_numbers_and_dates(db, items, tmp_
     ]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_sheet_is_chosen_only_if_the_choice_is_clear(db, items, path):
     write_workbook(path, Notes=[["read me"]], Empty=[], Old=[["id"], [1]], New=[["id"], [2]])
     with pytest.raises(InvalidArgument, match="any of the sheets 'Old', 'New': pass sheet="):
@@ -254,7 +247,6 @@ def test_a_load_resumes_in_its_own_sheet(db, items, tmp_path):
     assert (report.skipped, report.rows, report.is_complete) == (2, 1, True)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     pytest.mark.parametrize("format", FORMATS), pytest.mark.parametrize("name", ["a.xls", "a.xlsx", "a.csv", "a"])
 )
@@ -277,7 +269,6 @@ def test_other_files_with_the_name_of_a_workbook(db, items, tmp_path):
         load(db, items, tmp_path / "missing.xlsx")
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 def test_a_damaged_workbook_is_refused(db, items, path):
     data = write_workbook(path, [["id"], *([n] for n in range(300))]).read_bytes()
     path.write_bytes(data[: len(data) // 2])

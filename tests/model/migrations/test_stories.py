@@ -18,8 +18,6 @@ from pytikv.model import (
 )
 from tests.support.changed_tables import record, table
 
-pytestmark = pytest.mark.long(after=1)
-
 
 @pytest.fixture
 def db():

@@ -32,7 +32,6 @@ def client_of(node, stall_s=lambda name: 0.0):
     return db
 
 
-@pytest.mark.long(after=7)
 @pytest.mark.parametrize("call", ["acquire", "renew"])
 @pytest.mark.parametrize("stalled", range(10))
 def test_a_call_that_succeeds_after_a_stall_holds_the_lease(store, call, stalled):
@@ -91,7 +90,6 @@ def test_holders_take_turns_under_random_stalls(store, seed):
     assert counts == list(range(len(counts))) != []
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("pessimistic", [False, True])
 @pytest.mark.parametrize("kind", [pytest.param("embedded", marks=EMBEDDED), "served"])
 def test_a_transaction_must_begin_after_the_previous_holder_has_left(new_place, kind, pessimistic):

@@ -194,7 +194,6 @@ def test_the_holder_acquires_its_lease_again(store: Any) -> None:
 MODES = [{}, {"pessimistic": True, "isolation": "SI"}, {"causal": True}, {"pessimistic": True, "isolation": "RC"}]
 
 
-@pytest.mark.long(after=9)
 @each_pair(
     pytest.mark.parametrize("options", MODES, ids=str),
     pytest.mark.parametrize("writes", [False, True]),
@@ -286,7 +285,6 @@ def test_a_lease_is_one_row_that_other_releases_read_and_write(db: pytikv.Transa
 # --- counters with locks ----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("options", MODES, ids=str)
 def test_a_counter_has_a_value_that_existed_plus_the_own_additions(store: Any, options: dict[str, Any]) -> None:
     one = store.node()

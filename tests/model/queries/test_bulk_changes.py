@@ -38,7 +38,6 @@ def test_a_row_that_moves_ahead_in_the_index_is_updated_once(db, jobs, rank):
     assert jobs.check(db).is_sound
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @each_pair(
     pytest.mark.parametrize("batch", [3, 4]),
     pytest.mark.parametrize("by", ["condition", "partial index"]),
@@ -75,7 +74,6 @@ def test_a_refused_row_ends_the_call_and_keeps_the_earlier_steps(db, jobs):
     assert [job.id for job in jobs.select(name="one").iter(db)] == [0]
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize(
     ("changes", "options", "error", "text"),
     [

@@ -59,7 +59,6 @@ def ids(table, db, condition):
     return sorted(row["id"] for row in table.select(condition).allow_scan().only("id").iter(db))
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("index", [[], ["title"]])
 def test_text_operators_and_between_agree_with_python(db, new_prefix, index):
     shops = Table("shop", Shop, key="id", index=index, prefix=new_prefix())

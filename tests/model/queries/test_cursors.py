@@ -226,7 +226,6 @@ class User:
     age: int
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize(
     ("query_of", "cursor", "following"),
     [

@@ -57,7 +57,6 @@ def ids(rows):
     return sorted(row.id for row in rows)
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize(
     ("conditions", "found", "plan"),
     [
@@ -247,7 +246,6 @@ def test_a_keyword_with_the_name_of_an_option_is_a_condition(db):
     assert items.select(items.c.id >= 0, limit=2).first(db).id == 2
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize(
     ("query_of", "text"),
     [
@@ -298,7 +296,6 @@ def test_with_text_keys_an_index_hides_no_row_that_has_none(db):
     assert ids(table.select(city="Rome").using("city_note").iter(db)) == ["b"]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     "wanted",
     [

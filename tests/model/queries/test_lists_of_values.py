@@ -68,7 +68,6 @@ def drawn_queries(items, rng):
     ]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("is_small", [False, True], ids=["usual waves", "small waves"])
 def test_every_way_to_read_gives_the_same_rows(db, items, monkeypatch, is_small):
     if is_small:
@@ -106,7 +105,6 @@ def test_a_loop_over_keys_does_not_see_its_own_writes(db, items, monkeypatch):
     txn.rollback()
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_list_on_the_key_or_a_unique_index_may_have_any_length(db, items):
     c = items.c
     found = items.select(c.shop == 2, c.id.in_(range(30, 1100))).explain(db)
@@ -150,6 +148,7 @@ class Document:
 
 
 @pytest.mark.parametrize("groups", [None, {"body": ["body"]}])
+@pytest.mark.usefixtures("lasting_leases")
 def test_large_rows_of_a_list_are_read_in_small_waves(db, new_prefix, monkeypatch, groups):
     documents = Table("document", Document, key="id", groups=groups, prefix=new_prefix())
     documents.put_many(db, [Document(id, "x" * 1000) for id in range(60)])

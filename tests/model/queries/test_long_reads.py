@@ -60,7 +60,6 @@ def collect_during_each_page(db, monkeypatch):
         monkeypatch.setattr(kind, "allows", lambda *_: False)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_long_calls_hold_a_barrier_until_they_end(db, monkeypatch):
     for call in CALLS.values():
         call(db)
@@ -76,7 +75,6 @@ def test_long_calls_hold_a_barrier_until_they_end(db, monkeypatch):
         list(snapshot.scan())
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_short_calls_set_no_barrier(db, monkeypatch):
     for call in CALLS.values():
         call(db)

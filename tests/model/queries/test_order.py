@@ -109,7 +109,6 @@ def filled(db, prefix, rows, **declared):
     return table
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("seed", seed_cases(7, in_ci=3))
 def test_ordered_queries_match_sorted_lists(db, new_prefix, seed):
     rng = random.Random(seed)

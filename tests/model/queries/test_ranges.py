@@ -11,16 +11,10 @@ from pytikv.model.queries.running.executor import RowPages
 from pytikv.model.storage.dispatch import in_transaction
 from tests.support.table_parts import inner_table
 
+pytestmark = pytest.mark.usefixtures("lasting_module_leases")
+
 Row = dataclasses.make_dataclass("Row", [("id", int), ("kind", int)])
 NO_ROWS = list(range(1000, 1030))
-
-
-@pytest.fixture(scope="module", autouse=True)
-def long_leases():
-    """The renewal of a catalog lease would count as a request."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("pytikv.model.schema.catalog.leases.LEASE_S", 3600.0)
-        yield
 
 
 @pytest.fixture(scope="module")

@@ -272,7 +272,6 @@ def test_a_large_limit_requests_no_more_pairs_than_it_needs(db, new_prefix, monk
     assert table.select(lambda item: item.id >= 90).limit(1600).allow_scan().all(db.snapshot()) == items[90:1690]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("fields", [None, ["id", "kind", "note"]])
 @pytest.mark.parametrize(
     "conditions",

@@ -62,7 +62,6 @@ def paged(db, query):
     return [row for (row,), _ in pages]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("index", ["value", Desc("value")], ids=repr)
 def test_comparisons_and_their_negations(db, holding, index):
     for hint, values, bounds in [
@@ -104,7 +103,6 @@ def test_a_prefix_ends_before_the_next_one(db, holding):
         assert [row.value for row in table.select(table.c.value.startswith(prefix)).iter(db)] == expected
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("shards", [0, 2])
 def test_pages_continue_in_both_directions(db, cells, shards):
     table = cells(index=[("a", "b"), TAGS], unique=[("b", "id")], shards=shards)

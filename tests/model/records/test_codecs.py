@@ -20,6 +20,8 @@ from pytikv.model.records.kinds import records_of
 from pytikv.model.records.plain import Plain, has_nan
 from pytikv.proto import metapb_pb2 as metapb
 
+pytestmark = pytest.mark.protobuf_release
+
 HEAD = b"\1\0"
 
 

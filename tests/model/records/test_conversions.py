@@ -72,7 +72,6 @@ def content(value):
     return value if isinstance(value, bytes) else str(value).encode()
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("library", "shape"),
     # Either msgspec or pydantic converts the value, and both get every shape.
@@ -105,7 +104,6 @@ def test_a_record_that_becomes_a_dict_keeps_its_numbers(db):
         table.put(db, cls(1, [part(float("nan"))]))
 
 
-@pytest.mark.long(after=4, on_tikv=True)
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
 @pytest.mark.parametrize(
     ("base", "arguments"),
@@ -130,7 +128,6 @@ class State(enum.Enum):
     NEW = "new"
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("library", [dataclasses.make_dataclass, msgspec.defstruct])
 @pytest.mark.parametrize(("hint", "default"), [(decimal.Decimal, 0), (State, "new")])
 def test_a_default_of_another_class_does_not_lock_old_rows(db, library, hint, default):
@@ -143,7 +140,6 @@ def test_a_default_of_another_class_does_not_lock_old_rows(db, library, hint, de
     assert [(type(row.added), row.added) for row in new.select().iter(db)] == [(hint, hint(default))] * 2
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @each_pair(
     pytest.mark.parametrize("slots", [False, True]),
     pytest.mark.parametrize("codec", ["json", "msgpack"]),
@@ -189,7 +185,6 @@ def test_a_derived_field_that_is_out_of_date_is_named_as_such(db):
         Table("article", Article, key="id", ids=Sequence("article")).put(db, Article())
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize("shape", ["field", "list", "dict"])
 @pytest.mark.parametrize(("hint", "value"), [(decimal.Decimal, 1999), (float, "1999"), (decimal.Decimal, 19.5)])
 def test_a_conversion_does_not_hide_a_validator_that_changes_its_result(db, shape, hint, value):
@@ -199,7 +194,6 @@ def test_a_conversion_does_not_hide_a_validator_that_changes_its_result(db, shap
         Table("row", cls, key="id").put(db, unchecked(cls, of_value(value)))
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
 @each_value(
     pytest.mark.parametrize("shape", ["field", "list", "dict"]),

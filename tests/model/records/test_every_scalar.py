@@ -75,7 +75,6 @@ def test_the_entry_is_consistent(scalar):
         assert (key[0], len(key)) == (part.code, 1 + part.size)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_every_codec_and_kind_of_class(scalar, db):
     for kind in KINDS:
         cls, rows = rows_of(scalar, kind)
@@ -89,7 +88,6 @@ def test_every_codec_and_kind_of_class(scalar, db):
         assert description.type_text(description.fields["many"].schema) == f"list[{scalar.name}]"
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 def test_conditions_without_an_index(scalar, db):
     cls, rows = rows_of(scalar)
     table = Table("row", cls, key="id")
@@ -98,7 +96,6 @@ def test_conditions_without_an_index(scalar, db):
     assert table.select(table.c.many.contains(rows[1].value)).allow_scan().all(db) == [rows[1]]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_every_key_and_index(scalar, db):
     cls, rows = rows_of(scalar)
     declarations = {
@@ -123,7 +120,6 @@ def test_every_key_and_index(scalar, db):
         assert repr(list(covered)) == repr([{"value": rows[1].value, "maybe": rows[1].value}])
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 def test_text_keys(scalar, db):
     cls, rows = rows_of(scalar)
     if scalar.text_key is None:
@@ -160,7 +156,6 @@ def test_every_file_format(scalar, db, tmp_path):
         assert copy.select().all(db) == rows, name
 
 
-@pytest.mark.long(after=3)
 def test_the_words_of_a_command_line(scalar):
     cls, rows = rows_of(scalar)
     texts = RecordConverter(record_access_of(Table("row", cls, key="id")), null="")

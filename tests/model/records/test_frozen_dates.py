@@ -62,7 +62,6 @@ CLASSES = [(trip_class, kind) for kind in KINDS] + [
 ]
 
 
-@pytest.mark.long(after=1)
 @each_value(
     pytest.mark.parametrize("options", [{}, {"codec": "msgpack"}, {"keys": "text"}], ids=str),
     pytest.mark.parametrize(("make", "kind"), CLASSES),

@@ -21,6 +21,7 @@ from typing import (
 
 import msgspec
 import pydantic
+import pytest
 from google.protobuf import descriptor_pb2
 
 from pytikv.model.records import hints
@@ -30,6 +31,8 @@ from pytikv.model.records.kinds.pydantic.aliases import accepts_aliases, input_n
 from pytikv.model.records.kinds.views import kind_of
 from pytikv.model.records.nested_defaults import class_defaults, storing_defaults
 from pytikv.model.records.renames import names_for, resolved, to_fields
+
+pytestmark = [pytest.mark.python_version, pytest.mark.protobuf_release]
 
 T = TypeVar("T")
 Size = enum.Enum("Size", "SMALL")

@@ -25,6 +25,8 @@ from pytikv.model.bulk import load
 from pytikv.model.export import export
 from tests.support.unstored_tables import put_unstored
 
+pytestmark = pytest.mark.protobuf_release
+
 PARIS = zoneinfo.ZoneInfo("Europe/Paris")
 NINE_IN_PARIS = datetime.time(9, tzinfo=PARIS)
 every_codec = pytest.mark.parametrize("codec", ["json", "msgpack"])
@@ -253,7 +255,6 @@ KEPT = {
 }
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @every_codec
 @pytest.mark.parametrize("record", KEPT.values(), ids=KEPT)
 def test_kept_by_put_update_and_files(db, tmp_path, codec, record):
@@ -303,7 +304,6 @@ REFUSED = {
 }
 
 
-@pytest.mark.long(after=8, on_tikv=True)
 @every_codec
 @pytest.mark.parametrize(("record", "field"), REFUSED.values(), ids=REFUSED)
 def test_refused_with_the_name_of_the_field(db, codec, record, field):
@@ -314,7 +314,6 @@ def test_refused_with_the_name_of_the_field(db, codec, record, field):
     assert table.get(db.snapshot(), 1) is None
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize(
     ("record", "converted"),
     [

@@ -6,6 +6,8 @@ from google.protobuf.json_format import MessageToDict
 from pytikv.model import RowError, SchemaError, Table, columns
 from tests.support.messages import message
 
+pytestmark = pytest.mark.protobuf_release
+
 Row = message(
     "int64 id = 1; google.protobuf.Struct meta = 2; google.protobuf.Value one = 3; google.protobuf.ListValue many = 4"
 )

@@ -10,6 +10,8 @@ from pytikv.model import CheckViolation, Count, Desc, Max, RowError, SchemaError
 from pytikv.tools.table_types.annotations import Annotations, Namespace
 from tests.support.messages import message
 
+pytestmark = pytest.mark.protobuf_release
+
 Row = message(
     """int64 id = 1; int64 count = 2; string name = 3; bool paid = 4; float stars = 5; optional int32 rank = 6;
     repeated string tags = 7; map<string, int64> sizes = 8; State state = 9; Part part = 10;

@@ -41,7 +41,6 @@ def test_a_value_that_the_class_already_shows_is_stored(db, kind):
         assert plain.check(db).is_sound
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_backfill_stores_it_and_leaves_other_fields(server, remote_driver):
     db, do = remote_driver.db, remote_driver.do
     plain, tidying = releases("dataclass")
@@ -50,7 +49,6 @@ def test_backfill_stores_it_and_leaves_other_fields(server, remote_driver):
     assert do(plain.get(db, 1)) == plain.cls(city="Oslo")
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_read_gives_what_the_update_returned(db, kind):
     plain, tidying = releases(kind)
@@ -59,7 +57,6 @@ def test_a_read_gives_what_the_update_returned(db, kind):
     assert plain.get(db, 1) == plain.cls(seats=9, free=4)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_nested_values_are_stored_and_keep_the_members_of_other_releases(db, kind):
     def table(part):
@@ -83,7 +80,6 @@ class Shelf(msgspec.Struct, omit_defaults=True):
     load: int = 0
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("hint", "stored", "shown"),
     [

@@ -17,7 +17,6 @@ def release(default, init, slots, codec):
     return Table("order", order, key="id", codec=codec), price
 
 
-@pytest.mark.long(after=2)
 @each_pair(
     pytest.mark.parametrize("codec", ["json", "msgpack"]),
     pytest.mark.parametrize("slots", [False, True]),

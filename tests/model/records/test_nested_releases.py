@@ -33,7 +33,6 @@ def release(around, *fields, members=None, **options):
     return line, Table("order", order, key="id", **options)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @every_place
 def test_a_covering_index_gives_the_members_that_the_row_has(db, around, value_of):
     index = [Index("team", covering=["lines"])]
@@ -44,7 +43,6 @@ def test_a_covering_index_gives_the_members_that_the_row_has(db, around, value_o
     assert new.select(team="b").only("lines").all(db) == [{"lines": lines}]
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 @every_place
 def test_check_accepts_covering_entries_that_lack_a_member_like_their_rows(db, around, value_of):
     index = [Index("team", covering=["lines"])]

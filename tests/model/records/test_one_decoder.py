@@ -102,7 +102,6 @@ UNKNOWN = {
 }
 
 
-@pytest.mark.long(after=9)
 @pytest.mark.parametrize("name", [*PLAIN, *UNKNOWN])
 def test_only_listed_constructs_allow_single_fields(name):
     assert records_of((PLAIN | UNKNOWN)[name], "row").has_exact_fields == (name in PLAIN)
@@ -195,7 +194,6 @@ def test_a_validator_that_takes_only_texts_leaves_stored_values_alone(db):
     assert table.put(db, Row(1, "a,b")).tags == table.get(db, 1).tags == ["a", "b"]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("hint", [Any, list[Any]])
 def test_a_value_that_is_nested_too_deeply_is_refused(db, hint):
     table, value = Table("row", dataclass(hint), key="id"), []

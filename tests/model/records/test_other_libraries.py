@@ -46,7 +46,6 @@ class Item(SQLModel, table=True):
 
 @without_strict
 @ignores_class_rules
-@pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     pytest.mark.parametrize("cls", [PlainHero, Hero]),
     pytest.mark.parametrize("options", [{}, {"codec": "msgpack"}, {"groups": {"private": ["real_name"]}}], ids=str),
@@ -140,7 +139,6 @@ class ModelAccount(pydantic.BaseModel, arbitrary_types_allowed=True):
     spare: Email | None = None
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("cls", [Account, StructAccount, ModelAccount])
 @pytest.mark.parametrize("options", [{}, {"codec": "msgpack"}], ids=str)
 def test_a_subclass_of_str(db, cls, options):

@@ -24,7 +24,6 @@ def db(new_module_place):
         yield client
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
 @settings(max_examples=25, deadline=None, suppress_health_check=list(HealthCheck))
 @given(data=st.data())

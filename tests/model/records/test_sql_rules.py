@@ -116,7 +116,6 @@ def db(new_place):
         yield client
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize(("cls", "line", "matching"), CASES.values(), ids=CASES)
 def test_a_rule_is_refused_until_the_table_matches_it(db, cls, line, matching):
     with pytest.raises(SchemaError, match=re.escape(line)):

@@ -121,7 +121,6 @@ def test_a_field_follows_one_that_the_class_changes_in_place(db):
     assert table.update(db, 1, owner="bob") == table.get(db, 1) == Readers(1, "bob", ["ada"])
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("changes", [{}, {"price": 2}], ids=str)
 @pytest.mark.parametrize("is_model", [False, True])
 def test_a_default_that_a_validator_changes_does_not_lock_old_rows(db, is_model, changes):

@@ -107,7 +107,6 @@ Money = Annotated[Decimal, PlainSerializer(float)]
 UnixTime = Annotated[datetime, PlainSerializer(lambda at: int(at.timestamp()))]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("is_checked", [False, True])
 def test_a_serializer_changes_neither_digits_nor_offsets(db, is_checked):
     validators = {"check": model_validator(mode="after")(lambda self: self)} if is_checked else {}
@@ -221,7 +220,6 @@ class Standard:
     __post_init__ = compute
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("cls", [After, Before, PostInit, Standard])
 def test_an_update_refuses_a_change_that_the_class_ignores(db, cls):
     table = Table("unpaid", cls, key="id")

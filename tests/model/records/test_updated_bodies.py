@@ -46,7 +46,6 @@ def release(kind, codec, *, has_floor, **options):
     return address, user, Table("user", user, key="id", codec=codec, **options)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @each_value(every_class_and_codec, pytest.mark.parametrize("groups", [None, {"places": ["home", "past"]}]))
 def test_an_update_keeps_unknown_members_of_nested_records(db, kind, codec, groups):
     address, user, new = release(kind, codec, has_floor=True, groups=groups)
@@ -70,7 +69,6 @@ def cart(kind, codec, **more):
     return item, record
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @every_class_and_codec
 def test_a_write_that_could_lose_a_member_of_a_changed_element_is_refused(db, kind, codec):
     (item, new), (short, old) = cart(kind, codec, discount=(int, 0)), cart(kind, codec)
@@ -81,7 +79,6 @@ def test_a_write_that_could_lose_a_member_of_a_changed_element_is_refused(db, ki
     assert Table("cart", new, key="id", codec=codec).get(db.snapshot(), 1).items == items
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @every_class_and_codec
 def test_a_record_that_omits_defaults_keeps_unknown_members(db, kind, codec):
     (item, new), (short, old) = cart(kind, codec, discount=(int, 0)), cart(kind, codec)
@@ -130,7 +127,6 @@ def test_other_fields_keep_their_very_bytes(db):
     assert json.loads(db.snapshot().get(b"user_1"))["tags"] == ["a"]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @every_class_and_codec
 @pytest.mark.parametrize("first", ["phone", "mobile"])
 def test_a_row_from_before_a_rename_is_read_and_written_under_all_names(db, kind, codec, first):
@@ -159,7 +155,6 @@ def test_an_index_covers_a_renamed_field_under_both_names(db):
     assert new.select(city="Oslo").values("mobile").all(db) == ["111", "222"]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     every_class_and_codec,
     pytest.mark.parametrize("options", [{}, {"groups": {"contact": ["email"]}}, {"keys": "text"}]),
@@ -245,7 +240,6 @@ def test_an_update_replaces_the_keys_that_a_validator_renames(db):
     assert table.get(db, 1).limits == wanted
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @each_pair(
     pytest.mark.parametrize("codec", ["json", "msgpack"]),
     pytest.mark.parametrize("extra", ["ignore", "forbid"]),

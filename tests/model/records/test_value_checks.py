@@ -86,7 +86,6 @@ def test_no_call_takes_an_impossible_value_in_silence(db, kind):
         assert table.select(table.c.value == good).allow_scan().update(db, value=good) == 1
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_reads_and_changes_refuse_a_value_that_is_not_listed(remote_driver):
     db, do = remote_driver.db, remote_driver.do
     cls = record_class("dataclass", id=(State, "Open"), state=(State, "Open"), past=(tuple[State, ...], ()))
@@ -246,7 +245,6 @@ def test_a_validator_may_make_a_record_of_another_class_or_of_a_dict(db):
         assert table.get(db, 1).value.state == "Shut"
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_generic_typed_dict_is_stored_and_compared(db, kind):
     table = filled(db, kind, Box[State], {"item": "Open"})

@@ -161,7 +161,6 @@ def _refusal_of(call):
     return None
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("first", [0, 6, 12, 18, 42, 48])
 def test_rows_and_refusals_are_those_of_sqlite(db, first):
     outcomes = collections.Counter()

@@ -42,7 +42,6 @@ def test_a_move_that_needs_a_second_attempt_comes_before_the_delete(db, folders,
     assert failed(writer) <= {50}
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("max_items", [None, 1])
 @pytest.mark.parametrize("move", [row(MOVED, NEW), Row(MOVED, None, note=OLD)], ids=["no parent", "not unique"])
 def test_a_failed_move_fails_only_the_delete_that_would_reach_its_row(db, folders, move, max_items):

@@ -28,7 +28,6 @@ def table(request):
     return lambda name, **options: Table(name, Row, prefix=request.node.name.encode(), **{"key": "id", **options})
 
 
-@pytest.mark.long(after=8)
 @pytest.mark.parametrize(
     ("parent", "child", "fields", "message"),
     [

@@ -114,7 +114,6 @@ def test_an_export_loads_back_unchanged(new_place, tmp_path, shape, name):
         assert people.check(db).is_sound
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.usefixtures("small_limits")
 @pytest.mark.parametrize("shape", SHAPES)
 def test_an_asyncio_load_on_a_server(new_place, shape):
@@ -129,7 +128,6 @@ def test_an_asyncio_load_on_a_server(new_place, shape):
 
 
 @pytest.mark.usefixtures("small_limits")
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("shape", SHAPES)
 def test_a_load_continues_after_each_wave(new_place, tmp_path, shape):
     people, rows = declare(revision="revision", updated="changed"), timed(SHAPES[shape](12))
@@ -169,7 +167,6 @@ def test_only_the_rows_with_a_missing_ancestor_are_refused(parents, order, max_b
         assert (report.is_complete, report.rows) == (True, 11 - len(bad))
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("max_bytes", [1, 10_000])
 @pytest.mark.parametrize("fault", [{"mentor": 99}, {"badge": 7}])
 @pytest.mark.parametrize("last_boss", [None, 1])
@@ -182,7 +179,6 @@ def test_a_load_stops_at_the_bad_row_and_not_at_its_descendants(db, max_bytes, f
     assert report.errors[0].reason.startswith("its parent in line 2 was not written")
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("max_bytes", [1, 10_000])
 @pytest.mark.parametrize(
     ("rows", "written"),
@@ -315,7 +311,6 @@ def declare_mutual(**options):
     return people, Table("link", Link, key="id", index=["next"], refs={"next": Ref(people)})
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_tables_that_refer_to_each_other_load_unchanged_with_a_deferred_field(db):
     people, links = declare_mutual(revision="revision", updated="changed")
     rows = timed([Person(1, 2, 7), Person(2, None, 7, revision=5), Person(3)])

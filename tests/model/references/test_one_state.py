@@ -101,7 +101,6 @@ FACTS = {
 }
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("end", ["commit", "rollback"])
 @pytest.mark.parametrize("name", FACTS)
 def test_a_read_and_a_write_that_disagree_end_in_a_conflict(db, name, end):
@@ -117,7 +116,6 @@ def test_a_read_and_a_write_that_disagree_end_in_a_conflict(db, name, end):
         getattr(txn, end)()
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("name", FACTS)
 def test_a_write_alone_may_see_a_newer_state(db, name):
     fact = FACTS[name]
@@ -129,7 +127,6 @@ def test_a_write_alone_may_see_a_newer_state(db, name):
     assert txn.outcome is pytikv.Outcome.APPLIED
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("pessimistic", [False, True])
 @pytest.mark.parametrize("name", [name for name, fact in FACTS.items() if fact.undo is not None])
 def test_a_refusal_is_a_read(db, name, pessimistic):

@@ -58,7 +58,6 @@ WAYS = {
 }
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize(("is_spread", "is_split"), [(False, False), (True, True)])
 @in_simulation

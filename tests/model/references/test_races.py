@@ -84,7 +84,6 @@ def test_a_delete_of_an_older_transaction_finds_the_child_or_conflicts(family):
             assert family.state(parent) == (True, 1)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_of_two_that_have_not_seen_each_other_the_second_commit_conflicts(family):
     for (parent, late, _), child_is_first in zip(family.cases(OPTIMISTIC), itertools.cycle([True, False, False])):
         child, delete = family.db.begin(**late), family.db.begin(**late)
@@ -97,7 +96,6 @@ def test_of_two_that_have_not_seen_each_other_the_second_commit_conflicts(family
         assert family.state(parent) == (child_is_first, child_is_first)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.own_server("a collection waits for 100 s")
 def test_garbage_collection_keeps_the_lock_records_that_a_transaction_must_meet(family):
     parent = family.new_parent()

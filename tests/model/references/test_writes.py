@@ -50,7 +50,6 @@ def tree(on_delete):
     return Table("folder", Row, key="id", index=["parent"], refs={"parent": Ref("folder", on_delete)})
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @both_kinds
 def test_a_violation_names_the_reference_and_leaves_the_transaction_as_it_was(driver, pessimistic):
     do, db = driver.do, driver.db
@@ -88,7 +87,6 @@ WAYS = {
 }
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("way", WAYS)
 def test_no_call_writes_an_orphan(db, way):
     users, posts = family()
@@ -244,7 +242,6 @@ def test_a_watch_sees_a_cascade_at_the_commit_of_the_delete(db):
     assert (change.old_record, change.record, change.commit_ts) == (Row(1, 1), None, txn.commit_ts)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("limit", [("MAX_ROWS", 3), ("MAX_BYTES", 150)])
 @pytest.mark.parametrize("on_delete", ["cascade", "set_null"])
 def test_a_cascade_that_is_too_large_writes_nothing(db, monkeypatch, limit, on_delete):
@@ -292,7 +289,6 @@ def test_a_release_without_the_reference_keeps_it_from_the_catalog(db):
         posts.put(db, Row(3, 7))
 
 
-@pytest.mark.long(after=2)
 @both_kinds
 @pytest.mark.parametrize("on_delete", ["restrict", "cascade", "set_null"])
 def test_an_expired_child_goes_with_its_parent_and_cannot_be_extended(db, at, on_delete, pessimistic):
@@ -319,7 +315,6 @@ def test_a_live_child_behind_expired_ones_still_restricts_and_a_sweep_needs_no_p
     assert stored_ids(db, posts) == [20]
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 @both_kinds
 @pytest.mark.parametrize("index", [("parent", "note"), ("parent", "changed"), Index("parent", covering=["note"])])
 @pytest.mark.parametrize("on_delete", ["restrict", "cascade"])
@@ -395,7 +390,6 @@ class Page:
     title: str
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @both_kinds
 def test_a_cascade_deletes_a_long_entry_that_it_has_just_written(db, pessimistic):
     prefix = b"long entries/"

@@ -14,6 +14,8 @@ from pytikv.model.export import export
 from tests.model.reflection.well_known import SINGULAR, VALUE_FIELDS, table_with
 from tests.support.messages import message
 
+pytestmark = pytest.mark.protobuf_release
+
 each_format = pytest.mark.parametrize("suffix", ["csv", "jsonl", "parquet"])
 
 

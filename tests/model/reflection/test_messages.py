@@ -15,6 +15,8 @@ from pytikv.model.regions import regions, scan_part
 from tests.support.command_line import run, url  # noqa: F401 (fixtures)
 from tests.support.messages import message
 
+pytestmark = pytest.mark.protobuf_release
+
 Row = message(
     "int64 id = 1; float stars = 2; google.protobuf.Timestamp at = 3; google.protobuf.Int64Value stock = 4; "
     "google.protobuf.Duration wait = 5; Place place = 6; repeated Place stops = 7; Level level = 8; string mail = 9",

@@ -251,7 +251,6 @@ def test_text_keys(db, codec):
     assert Table.reflect(db, "user").get(db, 2)["email"] == "2@x"
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("commit", json.loads(SAMPLES.read_text()))
 def test_a_table_of_an_earlier_release_shows_what_it_can(db, commit, tmp_path):
     with db.begin() as txn:
@@ -299,7 +298,6 @@ def test_a_missing_table_is_named_with_its_prefix(db):
             Table.reflect(db, "user", prefix=prefix)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("options", [{"key": Desc("id")}, {"shards": 2}, {"groups": {"large": ["name"]}}], ids=str)
 def test_a_reflected_table_notices_that_its_rows_are_stored_elsewhere_by_now(db, options):
     first = filled(db, release(NAME), 1)

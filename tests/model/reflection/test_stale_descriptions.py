@@ -32,7 +32,6 @@ def exported(db, path):
     return str(list(csv.DictReader(lines))[20] if path.suffix == ".csv" else json.loads(lines[20]))
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     pytest.mark.parametrize("suffix", ["csv", "parquet", "jsonl"]),
     pytest.mark.parametrize("memory", [None, "undescribed", "retired"]),
@@ -45,7 +44,6 @@ def test_an_export_keeps_a_field_that_the_description_lacks(db, tmp_path, suffix
     assert "Ann" in exported(db, tmp_path / f"rows.{suffix}")
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("suffix", ["csv", "parquet"])
 def test_an_export_fails_for_a_field_that_nothing_has_announced(db, tmp_path, suffix):
     old, new = filled(db, release()), release(NAME)

@@ -237,7 +237,6 @@ def play(driver: Any, kind: str, codec: str, options: dict[str, Any], transactio
     Player(driver, make_table(kind, codec, prefix=prefix, **options)).play(transactions)
 
 
-@pytest.mark.long(after=1)
 @each_value(pytest.mark.parametrize("way", DRIVERS), pytest.mark.parametrize(("kind", "codec"), KINDS))
 @settings(max_examples=12)
 @given(options=OPTIONS, transactions=TRANSACTIONS)
@@ -399,7 +398,6 @@ def test_a_table_with_lost_requests_behaves_like_a_dictionary(
         Player(driver, make_table(kind, prefix=prefix, **options)).play(transactions)
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.process
 @pytest.mark.parametrize(
     ("server", "remote_driver", "kind", "codec"),

@@ -2,8 +2,6 @@
 
 import dataclasses
 
-import pytest
-
 from pytikv.model import Index, Table, columns
 
 
@@ -17,7 +15,6 @@ class Seat:
 SOLD = Index("code", where=columns(Seat).is_sold == True, name="sold")  # noqa: E712 (it builds a condition)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_the_order_of_the_declaration_does_not_matter(remote_driver):
     db, do, seat = remote_driver.db, remote_driver.do, Seat(1, "a", False)
     for name, unique in {"first": [SOLD, "code"], "last": ["code", SOLD]}.items():

@@ -37,7 +37,6 @@ CLAIMS = {
 }
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("claim", CLAIMS)
 def test_one_of_several_racing_workers_gets_a_job(server, claim):
     jobs, start = Table("claimed", Job, key="id"), threading.Barrier(6, timeout=60)

@@ -27,7 +27,6 @@ def overwrite(db, key, value):
         put_all(txn, {key: value})
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     "options",
     [{"expires": "until", "groups": {"body": ["body"]}}, {"version": 1, "index": ["title"]}],

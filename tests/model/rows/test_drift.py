@@ -83,7 +83,6 @@ WRITES = {
 }
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("releases", "write"),
     # Each write meets a table with groups and one without.
@@ -105,14 +104,12 @@ def test_a_written_row_has_the_entries_of_its_stored_values(db, releases, write)
     assert new.check(db).is_sound == (write == "put")
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_deleted_row_leaves_no_entry(db, releases):
     _, new = releases
     new.delete(db, 1)
     assert new.check(db).entries == 0
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @each_value(pytest.mark.parametrize("correct", ["delete", "update"]), every_release)
 def test_a_duplicate_is_reported_and_takes_no_entry_from_the_other_row(db, releases, correct):
     old, new = releases
@@ -127,7 +124,6 @@ def test_a_duplicate_is_reported_and_takes_no_entry_from_the_other_row(db, relea
     assert old.check(db).problems == []
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", RELEASES)
 def test_a_new_index_suits_both_releases(db, kind):
     before, after, options = RELEASES[kind]

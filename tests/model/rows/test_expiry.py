@@ -32,7 +32,6 @@ def ids(rows):
     return sorted(row["id"] if isinstance(row, dict) else row.id for row in rows if row is not None)
 
 
-@pytest.mark.long(after=1)
 @LAYOUTS
 def test_no_read_shows_an_expired_row(db, at, options):
     table = logins(**options)
@@ -54,7 +53,6 @@ def test_no_read_shows_an_expired_row(db, at, options):
     assert stored_ids(db, table) == keys
 
 
-@pytest.mark.long(after=1)
 @LAYOUTS
 def test_no_query_shows_an_expired_row(db, at, options, tmp_path):
     table = logins(**options)
@@ -135,7 +133,6 @@ def test_an_upgrade_gives_stored_times_a_zone(db):
     assert [table.exists(db.snapshot(), key) for key in (2001, 9001)] == [False, True]
 
 
-@pytest.mark.long(after=1)
 @each_value(LAYOUTS, pytest.mark.parametrize("pessimistic", [False, True]))
 def test_a_write_takes_the_key_and_the_unique_values_of_expired_rows(db, at, options, pessimistic):
     table = logins(**options)
@@ -192,7 +189,6 @@ def test_an_expired_row_need_not_fit_the_class(db, at):
     assert (table.sweep(db).changed, stored_ids(db, table)) == (1, [2])
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("groups", [None, {"user": ["user"]}])
 def test_the_time_is_judged_after_an_upgrade(db, at, groups):
     put_unstored(db, logins(groups=groups), *[Login(1, "a", at(-1), user=9), Login(2, "b", at(1), user=-9)])
@@ -224,7 +220,6 @@ def test_live_rows_stop_the_build_of_a_unique_index(db, at, batch):
     assert stored_ids(db, logins())[-2:] == [2, 3]
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("way", ["one by one", "together", "batch"])
 @pytest.mark.parametrize("order", [1, -1])
 def test_a_row_with_a_past_time_never_causes_a_unique_violation(db, at, way, order):
@@ -243,7 +238,6 @@ def test_a_row_with_a_past_time_never_causes_a_unique_violation(db, at, way, ord
     assert table.check(db).is_sound
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("batch", [1, 9])
 def test_expired_rows_do_not_stop_a_backfill(db, at, batch):
     rows = [Login(1, "a"), Login(2, "A", at(-1)), Login(3, "b", at(-1)), Login(4, "B"), Login(5, "C", at(-1))]
@@ -317,7 +311,6 @@ def test_a_time_that_once_belonged_to_a_group_is_found_there(db, at):
     assert table.get_many(db, [1, 2], fields=["user"]) == [None, {"user": 0}]
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("how", ["code", "upgrade"])
 def test_a_time_may_be_computed_from_a_field_of_a_group(db, at, how):
     class Computed(Login):

@@ -45,7 +45,6 @@ def stored(db, table):
     return table.select().all(db.snapshot())
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("server", "remote_driver"), [("1", "blocking"), ("2", "asyncio")], indirect=True)
 def test_every_write_fills_the_key(remote_driver, orders):
     db, do, given = remote_driver.db, remote_driver.do, Order()
@@ -69,7 +68,6 @@ def test_threads_and_copies_of_a_table_get_different_ids(db, orders):
     assert len(made) == 60
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("options", [{}, {"pessimistic": True}, {"pipelined": True, "isolation": "SI"}], ids=str)
 def test_ids_that_another_release_has_used_are_skipped(db, orders, without_ids, options):
     orders.put(db, Order())
@@ -121,7 +119,6 @@ def test_a_load_with_a_checkpoint_skips_single_rows_without_ids(db, orders, tmp_
     assert ([error.line for error in report.errors], stored(db, orders)) == ([1], [Order(7, "given")])
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("max_errors", [0, 1])
 @pytest.mark.parametrize(("id", "last", "warns"), [(None, "bad", True), (None, Order(), False), (1, "bad", False)])
 def test_a_load_that_gave_ids_warns_against_repeating_it(db, orders, max_errors, id, last, warns):
@@ -138,7 +135,6 @@ def numbered(default, key):
     return Table("line", cls, key=key), Table("line", cls, key=key, ids=Sequence("line"))
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     pytest.mark.parametrize("source", ["rows.jsonl", "rows.csv", "query"]),
     pytest.mark.parametrize(
@@ -168,7 +164,6 @@ def test_rows_under_the_default_id_are_loaded_back(db, tmp_path, source, default
         table.truncate(db)
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize("key", ["id", ("order", "id")])
 @pytest.mark.parametrize("default", [0, None])
 @pytest.mark.parametrize("has_ids", [False, True])

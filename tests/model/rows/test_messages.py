@@ -9,6 +9,8 @@ import pytest
 from pytikv.model import Index, RowError, SchemaError, Table
 from pytikv.model.errors import explained, shown
 
+pytestmark = pytest.mark.protobuf_release
+
 Visit = dataclasses.make_dataclass("Visit", [("user", uuid.UUID), ("page", str), ("tags", list[str])])
 
 

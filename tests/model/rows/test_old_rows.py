@@ -305,7 +305,6 @@ def test_the_indexes_wait_for_the_migration_that_upgrades_the_rows(db):
     assert new.index_report(db)["price"].state == "unmigrated"
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("function", "says"),
     [
@@ -378,7 +377,6 @@ def test_every_error_names_the_row(db, accounts):
         assert (raised.value.key, raised.value.field) == (47, "plan")
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_check_lists_the_row_and_keeps_its_entries(db, accounts):
     report = accounts.check(db, repair=True)
     assert [(one.kind, one.row) for one in report.problems] == [("unreadable", 47)]
@@ -387,7 +385,6 @@ def test_check_lists_the_row_and_keeps_its_entries(db, accounts):
     assert accounts.select().using("label").count(db.snapshot()) == 2
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("way", ["put", "update", "delete", "delete_in_steps", "truncate"])
 def test_the_row_is_replaced_or_deleted_with_its_entries(db, accounts, way):
     {
@@ -401,7 +398,6 @@ def test_the_row_is_replaced_or_deleted_with_its_entries(db, accounts, way):
     assert (report.problems, report.entries) == ([], 3 * report.rows)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_damaged_row_is_deleted_with_its_entries(db, accounts):
     db.run(lambda txn: txn.put(row_key_of(accounts, 47), b"\xff"))
     assert db.run(accounts.delete, 47)

@@ -112,7 +112,6 @@ def test_run_and_begin_keep_their_second_timestamp():
     assert simulate(work) == [1, 2, 2]
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("read", ["get", "exists", "get_many"])
 def test_a_commit_that_a_read_misses_sorts_after_the_earlier_timestamps(read):
     """Otherwise a watch from such a timestamp would miss the commit too."""

@@ -121,7 +121,6 @@ def outcome(place, name, job):
 
 
 @pytest.mark.own_server("it compares two ways of the client")
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("name", DECLARATIONS)
 @pytest.mark.parametrize("job", JOBS)
 def test_a_job_ends_alike_with_and_without_plain_updates(new_place, monkeypatch, name, job):

@@ -72,7 +72,6 @@ def test_a_pessimistic_insert_locks_the_row_and_then_all_other_keys(table: Table
     assert sent.count("KvPrewrite") == 1
 
 
-@pytest.mark.long(after=1)
 def test_reads_are_one_request(table: Table[Any]) -> None:
     assert len(requests(table, lambda txn: table.get(txn, 1))) == 1
     assert len(requests(table, lambda txn: table.get(txn, 1, fields=["age"]))) == 1
@@ -100,7 +99,6 @@ CHANGES = {
 }
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("change", CHANGES)
 def test_a_pessimistic_write_locks_the_row_before_the_entries_that_it_changes(table: Table[Any], change: str) -> None:
     """With any other order, two transactions that change the same single row can deadlock."""

@@ -62,7 +62,6 @@ CHANGES = {
 OPTIONS = [{}, {"index": ["rev", "title"], "expires": "until"}]
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 @each_value(
     pytest.mark.parametrize("options", OPTIONS, ids=["plain", "indexed"]), pytest.mark.parametrize("change", CHANGES)
 )
@@ -81,7 +80,6 @@ def test_every_write_makes_older_records_stale(db, change, options):
     assert pages.check(db).is_sound
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize("save", SAVES)
 @pytest.mark.parametrize("is_expired", [False, True])
 def test_a_row_that_is_gone_stays_gone(db, save, is_expired):

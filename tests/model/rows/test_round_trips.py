@@ -210,7 +210,6 @@ HOTEL_TRIPS = {
 }
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("with_migrations", [True, False], ids=["with migrations", "without"])
 @pytest.mark.parametrize("pause_s", [PAUSE_S, 0], ids=["after a pause", "busy"])
 def test_the_trips_of_related_tables(with_migrations, pause_s):
@@ -400,7 +399,6 @@ def test_no_more_scans_run_at_once_than_batch_concurrency_allows():
     assert simulate(work, batch_concurrency=8) == (120, 8)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("server", "remote_driver"), [("1", "blocking"), ("2", "asyncio")], indirect=True)
 def test_the_scans_of_either_client_run_at_once(remote_driver):
     users = Table("user", User, key="id", index=[Index("city")], prefix=b"twins")

@@ -67,7 +67,6 @@ def test_a_lock_that_meets_a_newer_version_of_the_same_value_needs_no_check():
     assert simulate(work) == 2
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_row_that_is_read_and_put_back_needs_no_check(kind):
     async def work(db, rt):

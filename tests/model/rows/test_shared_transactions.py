@@ -158,7 +158,6 @@ async def test_a_write_of_a_pair_that_changed_since_the_task_read_it_is_refused(
         await elsewhere(lose, read)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @in_both_modes
 async def test_a_write_of_a_field_that_changed_since_the_task_read_it_is_refused(txn):
     reads = [
@@ -340,7 +339,6 @@ class Block:
         await self.steps.join()
 
 
-@pytest.mark.long(after=7, on_tikv=True)
 @pytest.mark.parametrize(
     ("steps", "kept"),
     [

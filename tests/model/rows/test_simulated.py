@@ -145,7 +145,6 @@ class Changing(Seats):
             pass  # the transaction continues
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("pessimistic", [False, True])
 @pytest.mark.parametrize("seed", seed_cases(3, in_ci=2))
 def test_a_unique_value_is_given_only_once(seed: int, pessimistic: bool) -> None:

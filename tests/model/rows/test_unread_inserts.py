@@ -38,7 +38,6 @@ def outcome_of(insert):
         return type(error), str(error)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("options", [{}, {"groups": {"photo": ["photo"]}}, {"expires": "until"}], ids=str)
 def test_each_mix_of_faults_gives_the_same_error_and_rows(db, options):
     teams = Table("team", Team, key="id")
@@ -105,7 +104,6 @@ def test_a_stream_of_duplicates_does_not_starve_a_writer_of_the_row():
     assert simulate(work) == 1
 
 
-@pytest.mark.long(after=4)
 @pytest.mark.parametrize("seed", range(24))
 def test_a_duplicate_never_fails_the_only_writer_of_the_row(seed):
     rng = random.Random(seed)

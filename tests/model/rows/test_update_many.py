@@ -69,7 +69,6 @@ def test_new_parents_are_checked_with_the_one_read():
     simulate(work)
 
 
-@pytest.mark.long(after=1)
 @every_mode
 def test_racing_transfers_lose_nothing(options):
     visits = visits_table(b"")

@@ -97,7 +97,6 @@ OPTIONS = [
 ]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("write", WRITES)
 @pytest.mark.parametrize("options", OPTIONS, ids=lambda options: "-".join(options))
 def test_every_write_sets_the_time_unless_the_row_has_a_later_one(db, write, options):
@@ -148,7 +147,6 @@ def test_a_load_keeps_the_time_that_it_brings_and_does_not_miss_the_column(db):
     assert bulk.load(db, table, [{"id": 3, "title": "", "rev": 0, "until": None}]).notes == []
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("options", OPTIONS, ids=lambda options: "-".join(options))
 def test_a_load_of_an_edited_export_moves_the_time_of_the_changed_rows(db, tmp_path, options):
     table, path = posts(**options), tmp_path / "posts.csv"
@@ -164,7 +162,6 @@ def test_a_load_of_an_edited_export_moves_the_time_of_the_changed_rows(db, tmp_p
     assert table.check(db).is_sound
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("cls", [Post, Struct, Model, Message], ids=lambda cls: cls.__module__)
 def test_each_kind_of_record_is_compared_with_the_row_that_it_replaces(db, cls):
     table, time = posts(cls), PAST.replace(year=2002)
@@ -194,7 +191,6 @@ def test_a_load_that_continues_does_not_take_back_the_time_of_an_edit(db, tmp_pa
     assert (table.get(db, 1), edited.changed > PAST) == (edited, True)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("options", OPTIONS, ids=lambda options: "-".join(options))
 @pytest.mark.parametrize("reset_fields", [False, True])
 def test_a_second_load_takes_back_the_time_of_an_edit_only_if_it_is_told_to(db, options, reset_fields):

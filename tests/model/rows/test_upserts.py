@@ -60,7 +60,6 @@ def test_a_record_is_inserted_or_its_row_is_changed(driver):
     assert not do(visits.check(db)).problems
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("pessimistic", [False, True])
 @pytest.mark.parametrize("options", [{}, {"keys": "text"}, {"shards": 3, "groups": {"note": ["note"]}}], ids=str)
 def test_upserts_agree_with_sqlite(db, new_prefix, options, pessimistic):
@@ -163,7 +162,6 @@ def test_read_committed_conflicts_with_a_write_between_its_reads(db, new_prefix,
     assert visits.select().order_by("id").all(db) == [Visit(50, "/other"), Visit(51, "/", 2)]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("by", ["id", "path"])
 @pytest.mark.parametrize("update", [["n"], []])
 def test_an_expired_row_counts_as_missing(db, new_prefix, by, update):
@@ -293,7 +291,6 @@ def test_tasks_that_share_a_transaction_lose_nothing():
     assert asyncio.run(main()) == [Visit(1, "/", 4), Visit(2, "/upsert")]
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("kind", ["plain", "everything"])
 def test_the_round_trips(kind):
     async def work(db, rt):

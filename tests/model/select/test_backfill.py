@@ -25,7 +25,6 @@ def test_only_the_returned_changes_are_stored(db, items):
     assert items.check(db).problems == []
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("jobs", [1, 3])
 @pytest.mark.parametrize("batch", [1, 2])
 def test_a_row_that_moves_ahead_in_the_index_is_changed_once(db, items, batch, jobs):

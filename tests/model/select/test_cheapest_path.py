@@ -260,7 +260,6 @@ def test_an_index_that_is_not_built_is_not_tried(db, new_prefix):
 # --- what the winner must not change ----------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("keys", ["tuple", "text"])
 @pytest.mark.parametrize(("before", "after"), [(303, 500), (500, 303)])
 def test_a_cursor_outlasts_a_change_of_the_winner(db, new_prefix, keys, before, after):

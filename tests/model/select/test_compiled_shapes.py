@@ -32,12 +32,6 @@ def tickets_at(prefix, cls=Ticket, index=("owner", "state")):
 
 
 @pytest.fixture
-def long_lease(monkeypatch):
-    """A query that renews the lease runs a plan race, and a slow machine would need that in the middle of a test."""
-    monkeypatch.setattr("pytikv.model.schema.catalog.leases.LEASE_S", 600)
-
-
-@pytest.fixture
 def prefix(new_prefix):
     return new_prefix()
 
@@ -60,7 +54,7 @@ def ids(query, txn):
     return sorted(row.id for row in query.all(txn))
 
 
-@pytest.mark.usefixtures("long_lease")
+@pytest.mark.usefixtures("lasting_leases")
 def test_a_shape_is_planned_once_and_tried_only_now_and_then(db, tickets, monkeypatch):
     monkeypatch.setattr(plan_race, "TUNING", plan_race.RaceTuning(full_race_every=10))
     choices, races = counted(monkeypatch, planner, "PathChoice"), counted(monkeypatch, executor, "PlanRace")
@@ -69,7 +63,7 @@ def test_a_shape_is_planned_once_and_tried_only_now_and_then(db, tickets, monkey
     assert (len(choices), len(races)) == (1, 2)
 
 
-@pytest.mark.usefixtures("long_lease")
+@pytest.mark.usefixtures("lasting_leases")
 def test_a_winner_that_overflows_gives_way_and_leaves_no_page_behind(db, tickets, monkeypatch):
     snapshot, races = db.snapshot(), counted(monkeypatch, executor, "PlanRace")
     assert ids(tickets.select(owner=1, state="open"), snapshot) == [3, 4, 5]
@@ -80,7 +74,7 @@ def test_a_winner_that_overflows_gives_way_and_leaves_no_page_behind(db, tickets
     assert not snapshot._core._reader.scans_ahead
 
 
-@pytest.mark.usefixtures("long_lease")
+@pytest.mark.usefixtures("lasting_leases")
 def test_one_large_owner_does_not_make_the_others_read_the_shared_index(db, tickets, monkeypatch):
     for owner in range(6):
         tickets.select(owner=owner, state="closed").all(db)

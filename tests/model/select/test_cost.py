@@ -129,11 +129,10 @@ def calls_of(function):
 
 
 @pytest.fixture
-def embedded(monkeypatch):
+def embedded(monkeypatch, lasting_leases):
     """A store in which the passing of time causes no work."""
     # A commit would start again with the protocol whenever the oracle's saved bound is reached.
     monkeypatch.setattr(TimestampOracle, "try_take_one", TimestampOracle.get)
-    monkeypatch.setattr("pytikv.model.schema.catalog.leases.LEASE_S", 3600.0)
     with pytikv.TransactionClient.connect("embedded://:memory:") as db:
         yield db
 
@@ -203,7 +202,6 @@ def test_more_rows_need_no_more_memory(embedded, new_prefix, monkeypatch):
     assert {name: (few[name], many[name]) for name in few if many[name] > 2 * few[name]} == {}
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("equal_rows", [50, 5, 100, 600])
 def test_a_filter_does_not_make_each_run_of_ties_cost_round_trips(equal_rows):
     posts = Table("post", Post, key="id", index=["created"], prefix=b"runs/")

@@ -29,7 +29,6 @@ LAYOUTS = {
 }
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_pages_have_each_row_once_for_every_list_of_values(db, new_prefix, layout):
     rng = random.Random(0)

@@ -27,7 +27,6 @@ def fill(db, customers, orders):
     return customers, orders
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("way", ["listed", "walked", "named", "workers", "single rows"])
 @pytest.mark.parametrize("shape", QUERIES)
 def test_the_steps_delete_what_the_query_selects(db, new_prefix, monkeypatch, shape, way):
@@ -47,7 +46,6 @@ def test_few_related_rows_are_searched(db, new_prefix):
     assert (done.rows, done.changed) == (6, 6)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("batch", [1, 100])
 def test_a_row_stays_if_its_parent_changes_during_the_step(monkeypatch, batch):
     customers, orders = shop_tables(b"")

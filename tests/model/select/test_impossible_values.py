@@ -10,6 +10,8 @@ from typing_extensions import TypedDict
 
 from pytikv.model import Index, RowError, Table
 
+pytestmark = pytest.mark.python_version
+
 Status = Literal["open", "paid"]
 Color = enum.Enum("Color", "RED BLUE")
 

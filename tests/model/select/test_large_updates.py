@@ -27,7 +27,6 @@ def pages(new_prefix):
     return Table("page", Page, key="id", index=[Index("tags", each="tags")], prefix=new_prefix())
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("changes", [{"text": "x" * 40_000}, {"tags": list(range(100))}], ids=["values", "entries"])
 @pytest.mark.parametrize("call", UPDATES)
 def test_memory_follows_the_limit_and_not_the_rows(db, pages, call, changes):

@@ -104,7 +104,6 @@ def test_a_scan_competes_with_the_gaps_between_many_excluded_keys(new_prefix):
     assert "1 range of the key" in str(users.select(~users.c.id.in_(range(0, 2200, 2))).explain())
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("before", "after"), [(3, 4), (4, 3), (4, 5)])
 def test_pages_continue_when_a_subquery_crosses_the_limit_of_ranges(db, new_prefix, monkeypatch, before, after):
     monkeypatch.setattr(key_ranges, "MAX_RANGES", 6)
@@ -158,7 +157,6 @@ def test_a_has_that_cannot_be_read_takes_a_list_for_any_number_of_rows(db, new_p
             assert sorted(query.where(~has_role).all(db)) == [row.id for row in wanted if row.id not in allowed]
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("count", [500, 200, 1000])
 def test_pages_of_a_named_index_of_elements_have_each_row_once(db, new_prefix, count):
     rng, prefix = random.Random(1), new_prefix()
@@ -169,7 +167,6 @@ def test_pages_of_a_named_index_of_elements_have_each_row_once(db, new_prefix, c
     assert sorted(all_pages(query.limit(20), db)) == [row.id for row in rows if row.team % 2 == 0 and "e" in row.tags]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("teams", [[], [1], [0, 1]])
 @pytest.mark.parametrize("leading", [(), ("team",)])
 def test_an_ordered_union_runs_with_any_number_of_values(db, new_prefix, leading, teams):

@@ -33,7 +33,6 @@ LAYOUTS = {
 }
 
 
-@pytest.mark.long(after=1)
 @each_pair(
     pytest.mark.parametrize("layout", LAYOUTS),
     pytest.mark.parametrize("ones", [[1], [1.0], [True], [1, 1.0, True]], ids=str),
@@ -64,7 +63,6 @@ def test_pages_have_each_row_once_and_in_order(db, new_prefix, monkeypatch, layo
         assert [row.id for row in found] == expected
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("order", ["day", Desc("day")], ids=str)
 @pytest.mark.parametrize("per_day", [5, 3000])
 def test_a_number_behind_the_order_leaves_the_cheap_paths(db, new_prefix, order, per_day):

@@ -133,7 +133,6 @@ def test_every_operator_agrees_with_python(db, new_prefix, hint, is_nested):
     assert accepted
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("hint", STORED, ids=str)
 def test_contains_agrees_with_python_for_every_value(hint):
     table, _ = table_of(hint, b"contains/")
@@ -144,7 +143,6 @@ def test_contains_agrees_with_python_for_every_value(hint):
         assert found is wanted or (found is None and hint is not Any), (value, given)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("hint", [dict, Any, list | dict])
 @pytest.mark.parametrize("index", [[], [Index("value", each="value")]], ids=["scan", "each"])
 def test_no_dict_contains_a_dict(db, new_prefix, hint, index):

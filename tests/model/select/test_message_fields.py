@@ -5,6 +5,8 @@ import pytest
 from pytikv.model import RowError, Table
 from tests.support.messages import message
 
+pytestmark = pytest.mark.protobuf_release
+
 
 def test_a_message_with_a_struct_can_be_compared(db):
     cls = message("int32 id = 1; repeated Part parts = 2", Part="google.protobuf.Struct details = 1")

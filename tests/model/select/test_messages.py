@@ -10,6 +10,8 @@ from pytikv import InvalidArgument, WrongType
 from pytikv.model import CursorError, Desc, RowError, RowMissing, Table
 from tests.model.select.conftest import items_table, six_items
 
+pytestmark = pytest.mark.protobuf_release
+
 OTHER = Table("other", type(six_items()[0]), key="id", prefix=b"messages/")
 
 
@@ -107,7 +109,6 @@ def table(db, new_prefix):
     return table
 
 
-@pytest.mark.long(after=14, on_tikv=True)
 @pytest.mark.parametrize(("call", "error", "text"), MISTAKES, ids=range(len(MISTAKES)))
 def test_a_mistake_says_what_to_write_and_changes_nothing(db, table, call, error, text):
     with pytest.raises(error, match=text):

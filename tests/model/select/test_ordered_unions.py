@@ -58,7 +58,6 @@ CASES = {
 }
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize(("key", "index", "terms", "order"), CASES.values(), ids=CASES)
 def test_a_union_keeps_its_order_if_a_term_fixes_one_of_its_fields(db, new_prefix, key, index, terms, order):
     tasks = Table("task", Task, key=tuple(key), index=index, prefix=new_prefix())
@@ -66,7 +65,6 @@ def test_a_union_keeps_its_order_if_a_term_fixes_one_of_its_fields(db, new_prefi
     check_union(db, tasks, rows, key, terms, order)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("order", [["day"], [Desc("day")], ["team", "day"], [Desc("team"), Desc("day")]])
 def test_a_late_page_of_a_union_does_not_read_the_earlier_rows(db, new_prefix, order, monkeypatch):
     index = [("owner", *order)]
@@ -135,7 +133,6 @@ TIES = {
 }
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(("key", "index", "order", "keys"), TIES.values(), ids=TIES)
 def test_a_late_page_does_not_read_earlier_ties(db, new_prefix, only_unions, monkeypatch, key, index, order, keys):
     tasks = Table("task", Task, key=key, index=index, keys=keys, prefix=new_prefix())
@@ -149,7 +146,6 @@ def test_a_late_page_does_not_read_earlier_ties(db, new_prefix, only_unions, mon
     assert sum(counts) < 30
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("seed", range(6))
 def test_a_row_of_a_unique_index_can_tie_with_the_rows_of_other_terms(db, new_prefix, only_unions, seed):
     rng = random.Random(seed)
@@ -167,7 +163,6 @@ class UndatedTask(Task):
     day: int | None
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("seed", range(6))
 def test_unique_entries_with_and_without_none_keep_an_order_that_reaches_the_key(db, new_prefix, only_unions, seed):
     rng = random.Random(seed)
@@ -180,7 +175,6 @@ def test_unique_entries_with_and_without_none_keep_an_order_that_reaches_the_key
         check_union(db, tasks, rows, key, [{"team": [team]}, {"owner": [1]}], [day, *more])
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("seed", range(12))
 def test_a_cursor_with_a_part_of_the_key_keeps_the_ties_of_other_paths(db, new_prefix, seed):
     rng = random.Random(seed)

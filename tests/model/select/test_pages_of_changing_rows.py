@@ -30,7 +30,6 @@ CASES = {
 }
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize(("index", "order"), CASES.values(), ids=CASES)
 @pytest.mark.parametrize(("before", "after"), list(itertools.permutations(WITH_NONE, 2)))
 def test_a_row_that_moves_to_another_value_of_a_list_is_not_repeated(db, new_prefix, index, order, before, after):

@@ -12,7 +12,6 @@ from tests.support.table_parts import row_key_of
 from tests.support.txn_modes import every_mode
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("pessimistic", [False, True])
 def test_update_returns_the_new_rows_and_delete_the_old_ones(driver, pessimistic):
     do, items = driver.do, items_table(b"", groups={"note": ["note"]})
@@ -66,7 +65,6 @@ def test_the_refusals_of_update_and_delete_apply(db, items):
         items.select(id=1).returning().delete(db.snapshot())
 
 
-@pytest.mark.long(after=1)
 @every_mode
 def test_racing_consumers_get_each_row_once(options):
     items = items_table(b"queue/")
@@ -95,7 +93,6 @@ ADVISED = {
 }
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("pessimistic", [False, True])
 @pytest.mark.parametrize("shape", ADVISED)
 def test_the_advised_limit_works_for_any_query_with_a_subquery(db, new_prefix, shape, pessimistic):

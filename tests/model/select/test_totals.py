@@ -323,7 +323,6 @@ READS = {
 }
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("change", CHANGES)
 def test_a_serializable_transaction_conflicts_if_its_result_has_changed(db, orders, change):
     transactions = {name: db.begin(isolation="serializable") for name in READS}

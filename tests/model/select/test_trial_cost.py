@@ -98,7 +98,6 @@ def test_no_path_sends_a_request_for_each_row_if_another_needs_few():
     simulate(work, interceptors=(traffic,))
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("index", [("customer", "status"), ("status", "customer")])
 def test_a_repeated_query_costs_what_its_best_path_costs(index):
     (customers, orders, _), traffic = shop(b"repeated/", index), Traffic()

@@ -58,7 +58,6 @@ def test_a_range_that_a_losing_path_has_read_first_is_still_checked(db, orders, 
         txn.commit()
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("ending", ["exists", "all", "count"])
 @pytest.mark.parametrize(
     ("key", "index"), [("id", ["customer", "status"]), ("id", ["status", "customer"]), (("customer", "id"), ["status"])]
@@ -77,7 +76,6 @@ def test_checkouts_depend_on_their_own_customers_and_not_on_a_short_busy_index(d
         second_of_a_customer.commit()
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("form", ["many rows", "many ranges", "subquery", "window"])
 def test_checkouts_of_large_customers_do_not_depend_on_a_short_busy_index(db, orders, form):
     customers = Table("customer", Customer, key="id", index=["city"], prefix=orders.schema.prefix)
@@ -139,7 +137,6 @@ def outcome(call, db):
         return "raises"
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.usefixtures("short_races")
 @pytest.mark.parametrize("seed", range(5))
 def test_a_property_raises_exactly_if_the_result_depends_on_its_row(db, orders, seed):
@@ -207,7 +204,6 @@ def test_a_damaged_row_in_a_page_does_not_start_a_scan_of_the_table(db, orders, 
     assert 0 < seen.count("customer") < 300
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("built", ["customer", "status"])
 def test_an_index_that_is_not_built_changes_no_subquery(db, new_prefix, built):
     prefix = new_prefix()
@@ -270,7 +266,6 @@ def test_a_subquery_over_an_unbuilt_index_is_asked_while_the_others_are_read(db,
 # --- answers ----------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.usefixtures("short_races")
 @pytest.mark.parametrize("seed", range(6))
 def test_an_extreme_does_not_depend_on_how_each_path_orders_its_ties(db, new_prefix, seed):
@@ -298,7 +293,6 @@ def test_an_unbuilt_index_that_would_order_a_union_does_not_stop_max(db):
     assert query.aggregate(db, top=Max("size")) == {"top": 4}
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("part", ["weight", Desc("weight")])
 @pytest.mark.parametrize("order", ["id", Desc("id")])
 def test_pages_repeat_no_row_whose_number_may_have_several_classes(db, new_prefix, part, order):

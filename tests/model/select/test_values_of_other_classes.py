@@ -16,7 +16,6 @@ class Currency(enum.Enum):
     USD = "usd"
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize(("of_parent", "of_child"), [(Currency, Currency), (str, Currency), (Currency, str)])
 def test_a_reference_is_followed_by_the_values_of_enums(db, new_prefix, of_parent, of_child):
     Rate = dataclasses.make_dataclass("Rate", [("code", of_parent)])

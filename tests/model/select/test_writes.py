@@ -43,7 +43,6 @@ class Mixed:
         return 2 * self.n
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize(
     "changes",
     [

@@ -9,7 +9,6 @@ from pytikv.client.handover import put_all
 from tests.support.released_rows import SAMPLES, tables
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("commit", ["e7ed9f8", "447a041"])
 def test_rows_of_a_release(new_place, commit):
     with pytikv.TransactionClient.connect(new_place().url) as db:

@@ -24,7 +24,6 @@ def test_the_stored_bytes():
     assert encode([-timedelta.resolution]).hex() == "447fffffffffffffffff"
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_pages_and_reflection(db, kind):
     table = Table("shift", record_class(kind, **FIELDS), key="start", index=["span"])

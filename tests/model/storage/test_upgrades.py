@@ -18,7 +18,6 @@ def read(record, stored_version=0, key="id", **options):
     return inner_table(newer).stored.record(row.row_key, [row.puts[row.row_key]])
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("renamed", [None, {"title": "name"}])
 def test_a_row_gets_the_functions_from_its_version_on_in_order(renamed):
     upgrade = {old: lambda row, old=old: row | {"name": f"{row['name']}{old}"} for old in (2, 0, 1)}

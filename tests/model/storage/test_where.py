@@ -31,7 +31,6 @@ class Student:
         return self.is_live
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @every_grouping
 @pytest.mark.parametrize("where", [lambda one: one.is_live, lambda one: one.may_log_in()], ids=["property", "method"])
 def test_the_partial_index_of_an_earlier_release_may_use_the_code_of_the_class(db, groups, where):

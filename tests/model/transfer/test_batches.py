@@ -59,7 +59,6 @@ def user(n: int, **changes: Any) -> User:
     return User(n, **{"email": f"u{n}", "age": n % 7, **changes})
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_puts_and_deletes_of_several_tables(driver: Any) -> None:
     def first(do: Any, writer: Any) -> None:
         for n in range(300):
@@ -112,7 +111,6 @@ def test_a_value_moves_from_a_row_that_goes_to_another(driver: Any, is_known: bo
     assert driver.do(users.check(driver.db)).is_sound
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @each_value(pytest.mark.parametrize("step", [1, -1]), every_driver)
 def test_rows_take_over_the_values_of_their_neighbours(driver: Any, monkeypatch: pytest.MonkeyPatch, step: int) -> None:
     """As when somebody is inserted into a numbered list. The rows are in several transactions."""
@@ -129,7 +127,6 @@ def test_rows_take_over_the_values_of_their_neighbours(driver: Any, monkeypatch:
     assert driver.do(users.check(driver.db)).is_sound
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @each_value(pytest.mark.parametrize("options", [{}, {"shards": 8}], ids=str), every_driver)
 def test_rows_are_written_in_the_order_of_their_keys(
     driver: Any, monkeypatch: pytest.MonkeyPatch, options: dict[str, Any]
@@ -152,7 +149,6 @@ def test_rows_are_written_in_the_order_of_their_keys(
     assert sorted(key for _, key in refused) == list(range(201, 220, 2))
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @each_value(pytest.mark.parametrize("duplicates", [1, 7]), every_driver)
 def test_a_refused_record_does_not_affect_others(driver: Any, duplicates: int) -> None:
     def work(do: Any, writer: Any) -> None:
@@ -358,13 +354,8 @@ def requests() -> Iterator[list[str]]:
         telemetry.remove(sink)
 
 
-@pytest.fixture
-def catalog_is_read_once(monkeypatch):
-    monkeypatch.setattr("pytikv.model.schema.catalog.leases.LEASE_S", 600)
-
-
 @pytest.mark.needs(OWN_REGIONS)
-@pytest.mark.usefixtures("catalog_is_read_once")
+@pytest.mark.usefixtures("lasting_leases")
 def test_new_rows_take_a_timestamp_and_a_prewrite(new_place: Any) -> None:
     with new_place("served v2").connect() as db:
         for start in (0, 10):  # the first batch learns the region, and creates the catalog's row
@@ -376,7 +367,7 @@ def test_new_rows_take_a_timestamp_and_a_prewrite(new_place: Any) -> None:
 
 
 @pytest.mark.needs(OWN_REGIONS)
-@pytest.mark.usefixtures("catalog_is_read_once")
+@pytest.mark.usefixtures("lasting_leases")
 def test_deletions_among_new_rows_are_read_together(new_place: Any) -> None:
     with new_place("served v2").connect() as db:
         with db.batch() as writer:
@@ -393,7 +384,7 @@ def test_deletions_among_new_rows_are_read_together(new_place: Any) -> None:
 
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.needs(OWN_REGIONS)
-@pytest.mark.usefixtures("catalog_is_read_once")
+@pytest.mark.usefixtures("lasting_leases")
 def test_a_hundred_keys_take_one_round_of_requests(new_place: Any) -> None:
     with new_place("served v2").connect() as db:
         with db.batch() as writer:

@@ -69,7 +69,6 @@ def test_a_continued_load_converts_no_earlier_mapping(db, tmp_path, made):
     assert (set(made), stored(db)) == (set(range(90)) - earlier, ITEMS)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @each_pair(
     pytest.mark.parametrize("way", WAYS),
     pytest.mark.parametrize("repeated", [0, 31, 59]),
@@ -87,7 +86,6 @@ def test_a_continued_load_finds_a_key_of_any_earlier_row(db, tmp_path, way, repe
             load(db, items, source, **options)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("way", WAYS[:2])
 def test_the_rows_of_a_failed_wave_are_no_repeats_of_themselves(db, tmp_path, way):
     source = save(tmp_path / "in", "jsonl", [*ITEMS[:12], Item(99, "n3"), *ITEMS[12:]])

@@ -64,7 +64,6 @@ def source(request, tmp_path):
     return make
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("table", [items, models], ids=["dataclass", "pydantic"])
 def test_only_named_columns_are_dropped(db, source, table):
     rows = source({"id": 1, "name": "a", "stok": 3, "note": "x"})
@@ -76,7 +75,6 @@ def test_only_named_columns_are_dropped(db, source, table):
     assert load(db, table, rows, drop_columns=True, reset_fields=True).notes == []
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("table", [items, models], ids=["dataclass", "pydantic"])
 def test_only_a_stored_value_that_would_be_lost_stops_a_load(db, source, table):
     rows = source({"id": 1, "name": "a"}, {"id": 2, "name": "b"})
@@ -145,7 +143,6 @@ def test_a_single_name_needs_brackets(db):
         load(db, items, [], drop_columns="note")
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("repeated", [0, 150, 299])
 def test_a_repeated_key_is_found_beyond_the_keys_that_fit_in_memory(db, monkeypatch, repeated):
     monkeypatch.setattr("pytikv.files.spilling.MEMORY_BYTES", 5000)
@@ -172,7 +169,6 @@ def test_names_that_may_be_dropped_do_not_hide_one_that_may_not(db):
         load(db, items, [row], drop_columns=[f"box.{name}" for name in allowed])
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize("separator", ",;\t|")
 @pytest.mark.parametrize("text", ["id,name,\n1,a,\n", "id,name,,\r\n1,a,,\r\n", "id,name,\n1,a\n", "id,,name,\n1, ,a,"])
 def test_an_empty_column_without_a_name_is_no_loss(db, tmp_path, separator, text):

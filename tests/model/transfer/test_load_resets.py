@@ -186,7 +186,6 @@ def test_an_empty_cell_gives_none_or_an_empty_text(db, tmp_path):
     assert items.get_many(db, [1, 2]) == [Item(1, "a"), Item(2, "b")]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("cls", [Page, PageModel])
 def test_a_field_that_the_class_fills_may_change_only_if_its_stored_value_was_derived(db, source, cls):
     pages = Table(f"reset_{cls.__name__}", cls, key="id")

@@ -125,7 +125,6 @@ def test_a_named_check_starts_again_with_another_class_for_the_same_schema(db):
     assert [one.row for one in users(n=int).check(db, name="nightly").problems] == [1]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_check_lists_the_rows_that_a_narrower_class_cannot_read(db, kind):
     whole = users(dataclass, {"groups": {"long": ["text"]}}, n=int | None, state=str, text=(str, "x"))

@@ -114,7 +114,6 @@ def plain(monkeypatch) -> list[int]:
     return counts
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("max_errors", [1, 100])
 @pytest.mark.parametrize("number", range(len(DECLARATIONS)))
 def test_plain_rows_change_nothing_about_a_load(number, max_errors, plain, monkeypatch) -> None:
@@ -126,7 +125,6 @@ def test_plain_rows_change_nothing_about_a_load(number, max_errors, plain, monke
     assert quick == outcome(TABLES[number], rows, max_errors=max_errors)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("max_errors", [1, 100])
 @pytest.mark.parametrize("end", ["", "{"])
 def test_rows_of_a_file_are_checked_in_runs_as_they_are_one_by_one(tmp_path, max_errors, end, plain, monkeypatch):

@@ -47,7 +47,6 @@ def write(tmp_path, bad=()):
     return path
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("way", WAYS)
 def test_max_errors_counts_the_bad_rows_of_all_runs(db, tmp_path, way):
     source = write(tmp_path, bad={2, 12, 25})
@@ -59,7 +58,6 @@ def test_max_errors_counts_the_bad_rows_of_all_runs(db, tmp_path, way):
     assert events.select().allow_scan().count(db) == 27
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("way", WAYS)
 def test_a_load_that_starts_again_accepts_its_own_rows_and_no_others(db, tmp_path, way):
     source = write(tmp_path)
@@ -75,7 +73,6 @@ def test_a_load_that_starts_again_accepts_its_own_rows_and_no_others(db, tmp_pat
     assert ((before.at - after.at).seconds, after.token, after.parts) == (3600, before.token, before.parts)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("way", WAYS)
 def test_an_option_that_changes_the_keys_is_refused(db, tmp_path, way):
     table, source = Table("restarted_time", Event, key="at"), write(tmp_path)
@@ -134,7 +131,6 @@ def weights(db):
     return [row.kg for row in parcels.select().all(db)]
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("change", [{"decimal": "comma"}, {"delimiter": "|", "escapes": "none"}])
 def test_an_option_that_keeps_the_keys_is_accepted(db, tmp_path, way, change):
@@ -143,7 +139,6 @@ def test_an_option_that_keeps_the_keys_is_accepted(db, tmp_path, way, change):
     assert weights(db) == [Decimal("1250" if "decimal" in change else "1.25")] * 30
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("id", ["p03", "p19"])
 def test_one_key_that_would_change_is_found(db, tmp_path, way, id):
@@ -153,7 +148,6 @@ def test_one_key_that_would_change_is_found(db, tmp_path, way, id):
             load(db, parcels, source, escapes="backslash", **options)
 
 
-@pytest.mark.long(after=1)
 @each_pair(
     pytest.mark.parametrize("way", WAYS),
     pytest.mark.parametrize("is_folder", [True, False]),
@@ -179,7 +173,6 @@ def test_a_correction_changes_what_earlier_rows_mean(db, tmp_path, way, is_folde
     assert [row.kg for row in table.select().all(db)] == [Decimal(1250)] * 30 + [Decimal("3.5")]
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("way", WAYS)
 def test_an_emptied_table_is_reported_and_refilled_only_without_a_progress_file(db, tmp_path, way):
     with options_for(way, tmp_path) as options:
@@ -207,7 +200,6 @@ def test_the_word_for_null_is_not_kept_as_a_generated_value(db, tmp_path):
     assert len({row.tag for row in parcels.select().all(db)}) == 30
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("way", WAYS)
 def test_a_continued_load_keeps_the_survey_of_its_unchanged_folder(db, tmp_path, monkeypatch, way):
     folder = tmp_path / "in"
@@ -227,7 +219,6 @@ def table_with(*names):
     return Table("restarted_user", dataclasses.make_dataclass("User", fields), key="id")
 
 
-@pytest.mark.long(after=1)
 @each_pair(
     pytest.mark.parametrize(("way", "format"), [*zip(WAYS, ["csv", "jsonl", "csv"], strict=True), ("caller", "")]),
     pytest.mark.parametrize("dropped", [True, ["phone"]]),
@@ -248,7 +239,6 @@ def test_rows_are_loaded_again_if_a_dropped_column_becomes_a_field(db, tmp_path,
     assert bool(report.skipped) == (added == "other")
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("is_still_dropped", [False, True])
 def test_rows_are_loaded_again_if_a_dropped_column_is_matched_by_its_spelling(db, tmp_path, way, is_still_dropped):
@@ -262,7 +252,6 @@ def test_rows_are_loaded_again_if_a_dropped_column_is_matched_by_its_spelling(db
     assert bool(report.skipped) == is_still_dropped
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("names", [("rebate", "net", "gross"), ("gross", "net")])
 def test_an_export_starts_again_with_another_class(db, tmp_path, monkeypatch, names):
     monkeypatch.setattr(export_steps, "PIECE_ROWS", 50)

@@ -167,7 +167,6 @@ def test_a_load_can_be_cancelled(db, tmp_path):
     assert len(stored(db)) < 90
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("has_workers", [False, True])
 def test_a_load_that_an_earlier_version_has_left_continues(db, pool, tmp_path, has_workers):
     folder, state = save(tmp_path / "in", "parquet"), tmp_path / "state"
@@ -223,7 +222,6 @@ def test_shared_keys_are_those_of_a_set(steps):
     keys.close()
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("has_workers", [False, True])
 def test_a_bad_row_names_its_text_file_and_a_corrected_file_is_loaded_again(db, pool, tmp_path, has_workers):
     folder = save(tmp_path / "in", "csv", ITEMS[:30], [*ITEMS[30:50], Item("x", "y")], ITEMS[60:])

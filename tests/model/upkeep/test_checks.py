@@ -128,7 +128,6 @@ def twice_indexed(db, request):
     return table
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("jobs", [1, 3])
 def test_an_interrupted_check_continues(db, twice_indexed, jobs):
     report = continued(db, twice_indexed, 4, jobs=jobs)

@@ -34,7 +34,6 @@ def order(number, **changes):
     return dataclasses.replace(Order(number, NOON, f"c{number}"), **changes)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @each_value(pytest.mark.parametrize("jobs", [1, 3]), pytest.mark.parametrize("fault", FAULTS))
 def test_both_releases_go_on_and_the_rows_can_be_corrected(db, fault, jobs):
     field, is_unique, value, error = FAULTS[fault]
@@ -59,7 +58,6 @@ def test_both_releases_go_on_and_the_rows_can_be_corrected(db, fault, jobs):
     assert (report.entries, report.problems, report.skipped) == (8, [], [])
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("fault", FAULTS)
 def test_an_index_is_not_replaced_by_one_that_fails(db, fault):
     field, is_unique, value, _ = FAULTS[fault]

@@ -79,7 +79,6 @@ def test_jobs_repair_and_count_all_damage(db, declare):
     assert table.check(db).problems == []
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("other", [1, 5, 12, 99])
 def test_a_duplicate_is_found_in_any_range(db, declare, other):
     declare().put_many(db, [*PEOPLE, Person(other, "e0", 0)])

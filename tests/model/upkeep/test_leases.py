@@ -53,7 +53,6 @@ def test_a_writer_learns_of_a_new_index_before_it_is_built():
     simulated(test)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("options", PROTOCOLS.values(), ids=PROTOCOLS)
 def test_a_commit_after_the_lease_checks_again(options):
     async def test(rt, old, new):
@@ -72,7 +71,6 @@ def test_a_commit_after_the_lease_checks_again(options):
     simulated(test)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("protocol", ["1PC", "async commit", "2PC"])
 def test_a_prewrite_that_arrives_after_the_lease_does_not_commit(protocol, monkeypatch):
     from pytikv.client.txn.remote.backend import RemoteTxn
@@ -112,7 +110,6 @@ def test_a_long_transaction_that_declares_the_index_is_repeated_after_the_build(
     simulated(test)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("isolation", ["SI", "RC"])
 def test_a_query_raises_after_another_program_dropped_its_index(isolation):
     async def test(rt, old, new):

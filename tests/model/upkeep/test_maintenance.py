@@ -415,7 +415,6 @@ def test_truncate_and_drop(db: pytikv.TransactionClient, prefix: bytes) -> None:
         assert again.by(txn, email="e1") == PEOPLE[1]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     pytest.mark.parametrize("shards", [0, 3]),
     pytest.mark.parametrize(

@@ -122,7 +122,6 @@ def test_another_covered_field_is_no_rename(db, is_earlier):
     assert other.select(name="ann").only("cents").first(db.snapshot()) == {"cents": 1250}
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("hint", [list[uuid.UUID], set[uuid.UUID] | None, tuple[uuid.UUID, ...]])
 @pytest.mark.parametrize("has_schema", [True, False])
 def test_an_index_over_elements_of_another_type_is_not_used(db, hint, has_schema):
@@ -142,7 +141,6 @@ class Tag:
     name: str
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("hint", "tags"),
     [(list[Tag], [Tag("a")]), (list[str | Tag] | None, [Tag("a")]), (list[list[str]], [["a"]]), (Tag, Tag("a"))],

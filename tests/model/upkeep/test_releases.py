@@ -123,7 +123,6 @@ class Release:
                         row["email"] = None
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("seed", seed_cases(5, in_ci=2))
 def test_releases(new_place, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rng = random.Random(seed)

@@ -90,7 +90,6 @@ def test_a_step_takes_a_quarter_of_the_default_buffer():
     assert (buffer_bytes, ROW_BYTES) == (4 * step_size.STEP_BYTES, step_size.CHANGE_BYTES)
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("job", JOBS)
 def test_the_transactions_of_a_job_fit_into_a_watch(db, job):
     declare, run = JOBS[job]

@@ -35,7 +35,6 @@ HOUR = 3600
 LAYOUTS = pytest.mark.parametrize("options", [{}, {"shards": 3}, {"keys": "text"}], ids=str)
 
 
-@pytest.mark.long(after=1)
 @LAYOUTS
 def test_a_sweep_deletes_the_expired_rows_in_batches(db, at, options):
     table, steps = logins(**options), []
@@ -107,7 +106,6 @@ def repair(db, table, row):
     assert table.check(db, repair=True).repaired
 
 
-@pytest.mark.long(after=1)
 @each_value(
     LAYOUTS,
     pytest.mark.parametrize(
@@ -148,7 +146,6 @@ def test_only_near_times_leave_notes(db, at):
     assert sweep_keys(db, table) == []
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("how", ["full", "an hour later"])
 def test_a_sweep_from_the_beginning_finds_the_past_times_that_an_earlier_version_has_written(db, at, how):
     table = logins()
@@ -248,7 +245,6 @@ def test_an_extension_conflicts_with_the_takeover_of_the_rows_unique_value(db, a
     assert (table.sweep(db).changed, table.by(db.snapshot(), token="a")) == (0, Login(2, "a"))
 
 
-@pytest.mark.long(after=1)
 @LAYOUTS
 def test_a_sweep_corrects_the_entries_of_a_release_that_ignores_the_index(db, at, options):
     """Commit 447a041 writes only the indexes that it declares."""

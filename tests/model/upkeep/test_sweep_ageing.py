@@ -25,7 +25,6 @@ HOUR = 3600
 LAYOUTS = [{}, {"shards": 3}, {"keys": "text"}]
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("options", LAYOUTS, ids=str)
 def test_neither_a_later_batch_nor_a_later_sweep_passes_deleted_entries(db, at, skipped, options):
     for first in (0, 20):

@@ -51,7 +51,6 @@ CHANGES = {
 }
 
 
-@pytest.mark.long(after=3)
 @each_pair(
     pytest.mark.parametrize("options", [{}, {"keys": "text"}], ids=str),
     pytest.mark.parametrize("change", CHANGES),

@@ -66,7 +66,6 @@ LAYOUTS = {
 }
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @each_value(pytest.mark.parametrize("ordered", [True, False]), pytest.mark.parametrize("layout", LAYOUTS))
 def test_changes_equal_the_snapshots_around_their_commits(db, watcher, layout, ordered):
     users, chance = release(**LAYOUTS[layout]), random.Random(1)
@@ -194,7 +193,6 @@ def test_a_row_that_does_not_decode_raises_when_it_is_used_and_the_watch_continu
         _ = repaired.old_record
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @embedded
 @pytest.mark.parametrize("keys", [{}, {"keys": "text"}])
 def test_a_key_equals_the_fields_of_its_record(db, watcher, keys):

@@ -181,7 +181,6 @@ def test_the_cost_of_queries_is_compared(benchmark_module, capsys, new_place, mo
     assert keys_left(url) == []
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize(
     ("kind", "at", "change", "broken"),
     [

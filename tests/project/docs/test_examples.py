@@ -15,6 +15,7 @@ from tests.project.docs.examples import (
     check_console_examples,
     check_python_examples,
     program,
+    run_command,
     run_program,
     with_python,
 )
@@ -26,6 +27,13 @@ ON_SERVERS = [ROOT / "docs" / "howto" / f"{name}.md" for name in ("raw-keys", "o
 MEMORY = "embedded://:memory:"
 
 
+def pages_with(language: str, marks: dict[str, list[pytest.MarkDecorator]]) -> pytest.MarkDecorator:
+    """Run a test with each page that has blocks in this language. `marks` are those of single pages."""
+    names = {page: page.relative_to(ROOT).as_posix() for page in with_python(PAGES, language)}
+    cases = [pytest.param(page, id=name, marks=marks.get(name, [])) for page, name in names.items()]
+    return pytest.mark.parametrize("page", cases)
+
+
 @pytest.fixture
 def server_url() -> Iterator[str]:
     """A server for one page, so that no page sees the data of another."""
@@ -35,7 +43,7 @@ def server_url() -> Iterator[str]:
 
 @pytest.mark.long
 @pytest.mark.process
-@pytest.mark.parametrize("page", with_python(PAGES, "python"), ids=lambda p: p.relative_to(ROOT).as_posix())
+@pages_with("python", {"README.md": [pytest.mark.core, pytest.mark.windows], "docs/tutorial.md": [pytest.mark.windows]})
 def test_python_examples(page: Path, server_url: str, tmp_path: Path) -> None:
     check_python_examples(page, server_url, tmp_path)
 
@@ -53,9 +61,16 @@ def test_python_examples_on_a_server(page: Path, tmp_path: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.process
-@pytest.mark.parametrize("page", with_python(PAGES, "console"), ids=lambda p: p.relative_to(ROOT).as_posix())
-def test_console_examples(page: Path, server_url: str, tmp_path: Path) -> None:
-    check_console_examples(page, server_url, tmp_path)
+@pages_with("console", {"docs/tutorial.md": [pytest.mark.windows]})
+def test_console_examples(page: Path, server_url: str, tmp_path: Path, programs: Path | None) -> None:
+    check_console_examples(page, server_url, tmp_path, programs=programs)
+
+
+@pytest.mark.long
+@pytest.mark.process
+def test_a_command_that_fails_does_not_pass(tmp_path: Path, programs: Path | None) -> None:
+    with pytest.raises(AssertionError, match="No such command"):
+        run_command("pytikv unheard-of", tmp_path, MEMORY, programs)
 
 
 @pytest.mark.parametrize(("shown", "matches"), [("took 12 ms", True), ("took ... ms", True), ("took 13 ms", False)])

@@ -124,7 +124,6 @@ def test_scan_in_both_directions(engine: Engine) -> None:
     assert list(engine.scan_uncached("default", pairs[1][0], pairs[-1][0])) == pairs[1:-1]
 
 
-@pytest.mark.long(after=8)
 @pytest.mark.parametrize(
     ("start_key", "end_key"),
     [(b"a", b"b"), (b"a", b""), (b"", b"a"), (b"b", b"b"), (b"b", b"a"), (b"\xff" * 10, b""), (b"a\x00", b"aa\x00")],

@@ -45,7 +45,6 @@ DAMAGES = {
 }
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("sync", [True, False])
 @pytest.mark.parametrize("damage", DAMAGES.values(), ids=DAMAGES)
 def test_a_damaged_manifest_is_refused_and_nothing_is_deleted(store, damage, sync):

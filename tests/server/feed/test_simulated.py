@@ -88,7 +88,6 @@ def options(seed, **fixed):
     return TxnRunOptions.draw(seed, **{"gc": False, "operations": 8, "clients": 3, "keys": 2, **mixed, **fixed})
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("seed", [1, 3, 9])
 def test_one_store(seed):
     OneStore(seed, options(seed)).check()

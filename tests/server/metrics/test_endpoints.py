@@ -70,7 +70,6 @@ def test_without_the_library(monkeypatch):
 # --- the store's endpoint ---------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("on_disk", [False, True])
 def test_names_and_types_are_those_of_real_servers(running, tmp_path, on_disk):
     async def body(server):

@@ -37,7 +37,6 @@ def check(step: dict[str, Any], expected: list[str], place: str) -> None:
             assert {field: shown(node, field) for field in wanted} == wanted, f"{place}, member {member}"
 
 
-@pytest.mark.long(after=7)
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda path: path.stem)
 def test_script(script: Path) -> None:
     lines = script.read_text().splitlines()

@@ -20,7 +20,6 @@ def start_three(wire: Wire, timing: Timing) -> None:
         wire.start(store_id, disk, timing=timing)
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("timing", [Timing(), Timing(0.02), Timing(1.0), Timing(0.1, 50, 8)], ids=str)
 @pytest.mark.parametrize("idle_ticks", [0, 200])
 def test_a_dead_leader_is_replaced_after_the_election_timeout(timing: Timing, idle_ticks: int) -> None:

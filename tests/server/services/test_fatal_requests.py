@@ -125,7 +125,6 @@ FATAL: dict[str, tuple[str, dict[str, Any]]] = {
 }
 
 
-@pytest.mark.long(after=14)
 @pytest.mark.parametrize("name", FATAL)
 def test_fatal_request_is_rejected_and_logged(name: str, caplog: pytest.LogCaptureFixture) -> None:
     server = Server()

@@ -142,7 +142,6 @@ def test_hot_requests_with_huge_lengths() -> None:
     assert kv_service.split_put(b"\x0a\x00\x12" + b"\xff" * 1_000_000) is None
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("version", list(ApiVersion))
 def test_hot_and_slow_paths_give_the_same_responses(version: ApiVersion) -> None:
     store = new_store(version=version)
@@ -239,7 +238,6 @@ def test_a_store_of_a_cluster_cannot_be_served_alone() -> None:
         new_store(engine)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("version", [ApiVersion.V1, ApiVersion.V2])
 @pytest.mark.parametrize(
     "limits", [SplitLimits(size_bytes=20_000, keys=10**9), SplitLimits(size_bytes=10**9, keys=200)]

@@ -131,7 +131,6 @@ def frequent_thread_switches() -> Iterator[None]:
 MIXED = ["in_two_phases", "in_one_phase", "by_async_commit", "pessimistically", "fairly"]
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("ways", [["pessimistically"] * 4, ["fairly"] * 4, MIXED], ids=["locks", "fair locks", "mixed"])
 def test_the_total_balance_is_constant(engine: Engine, ways: list[str], frequent_thread_switches: None) -> None:
     txns = Txns(engine)

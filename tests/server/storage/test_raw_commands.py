@@ -88,7 +88,6 @@ def test_v2_stores_versions_newest_first(engine: Engine) -> None:
     assert raw.get(b"r\x00\x00\x00k") is None
 
 
-@pytest.mark.long(after=7)
 @pytest.mark.parametrize("version", [V1, V1TTL, V2])
 @pytest.mark.parametrize("ttl_s", [0, 10])
 def test_the_last_pair_of_a_repeated_key_counts(engine: Engine, version: ApiVersion, ttl_s: int) -> None:

@@ -136,7 +136,6 @@ def test_valid_history_is_accepted(name: str) -> None:
     assert report.ok, report.describe()
 
 
-@pytest.mark.long(after=10)
 @pytest.mark.parametrize("name", BAD)
 def test_anomaly_is_found_and_named(name: str) -> None:
     expected, made = BAD[name]

@@ -40,7 +40,6 @@ def everything(url: str) -> list[bytes]:
         return [key for key, _ in raw.scan()] + [key for key, _ in db.snapshot().scan()]
 
 
-@pytest.mark.long(after=4)
 @pytest.mark.parametrize(
     ("letter", "api", "use_asyncio"),
     # The runtimes take turns. Only workload e scans, which they do in different ways.
@@ -65,7 +64,6 @@ def test_ycsb(url: str, letter: str, api: str, use_asyncio: bool) -> None:
     assert everything(url) == []
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("use_asyncio", RUNTIMES)
 @pytest.mark.parametrize(("api", "pessimistic"), [("raw", False), ("txn", False), ("txn", True)])
 def test_the_totals_agree_with_every_transfer_in_conflict(
@@ -190,7 +188,6 @@ def test_an_error_not_from_the_store_ends_the_run(url: str, use_asyncio: bool) -
     assert everything(url) == []
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("use_asyncio", RUNTIMES)
 @pytest.mark.parametrize("rate", [None, 0.5])
 def test_interrupted(url: str, use_asyncio: bool, rate: float | None) -> None:

@@ -28,7 +28,6 @@ def db() -> Iterator[pytikv.TransactionClient]:
 URL = "embedded://:memory:bench-tables"
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("use_asyncio", RUNTIMES)
 @pytest.mark.parametrize("kind", KINDS)
 def test_workloads(db: pytikv.TransactionClient, kind: str, use_asyncio: bool) -> None:
@@ -43,7 +42,6 @@ def test_workloads(db: pytikv.TransactionClient, kind: str, use_asyncio: bool) -
     assert list(db.snapshot().scan()) == []
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("use_asyncio", RUNTIMES)
 @pytest.mark.parametrize("pessimistic", [False, True])
 def test_bookings_agree_with_every_booking_in_conflict(

@@ -35,7 +35,6 @@ def tables(tmp_path, monkeypatch):
     sys.modules.pop("visit_tables", None)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("command", "argument", "advice"),
     [
@@ -55,7 +54,6 @@ def test_advice_names_only_options_of_the_command(run, command, argument, advice
     assert all(option in help_text for option in re.findall(r"--[a-z-]+", message))
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize(
     ("name", "content", "in_python", "in_command"),
     [

@@ -96,7 +96,6 @@ def test_errors_have_no_traceback(error: Exception, code: int, text: str, capsys
     assert err.count("\n") - err.count("\n  ") == 1
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(("words", "extra"), [([], "cli"), (["demo"], "demo")])
 def test_missing_extra_is_one_line(tmp_path: Path, words: list[str], extra: str) -> None:
     (tmp_path / "typer.py").write_text("raise ModuleNotFoundError(\"No module named 'typer'\", name='typer')\n")

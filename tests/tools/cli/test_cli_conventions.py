@@ -256,7 +256,6 @@ def test_a_habit_from_sql_is_not_misread_in_silence(run, fill, word, code, advic
     assert (done.code, advice in done.err, bool(done.err)) == (code, True, bool(advice))
 
 
-@pytest.mark.long(after=4)
 @pytest.mark.parametrize("line", ["put k v --ttl soon", "scan --limit -1", "txn put n -5", "table get", "no", "--no"])
 def test_wrong_usage_is_an_object_with_json(run, line):
     done = run(*line.split(), "--json")

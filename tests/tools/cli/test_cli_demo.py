@@ -333,7 +333,6 @@ def test_loading_names_the_unexpected_row(db: pytikv.TransactionClient) -> None:
 SALE = seats.Sale(["UA1", "DL2"], "optimistic", buyers=8, seats=5, think_s=0.0)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("strategy", seats.STRATEGIES)
 def test_a_sale(db: pytikv.TransactionClient, strategy: str) -> None:
     report = seats.sell(db, dataclasses.replace(SALE, strategy=strategy))
@@ -361,7 +360,6 @@ def test_a_sale_continues_if_the_store_is_too_busy_for_an_audit(
     assert report.audits == len(asked) - 1 >= 1
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("tamper", "finding"),
     [

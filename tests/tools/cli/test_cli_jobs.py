@@ -58,7 +58,6 @@ def test_limit_sets_and_lifts_the_rate(run, db):
     assert run("jobs", "ls", "--json").json()["rate"] is None
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize(
     ("words", "code", "text"),
     [

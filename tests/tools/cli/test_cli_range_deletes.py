@@ -24,7 +24,6 @@ def keys_at(url, ts=None):
         return [key for key, _ in db.snapshot(ts).scan()], db.current_timestamp()
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize(
     ("words", "left"),
     [

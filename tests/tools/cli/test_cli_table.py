@@ -124,7 +124,6 @@ def ids(done: Any) -> list[int]:
     return [row["id"] for row in done.json_lines()]
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("words", "found"),
     [
@@ -390,7 +389,6 @@ def test_put_and_delete_repair_rows_that_do_not_fit(loaded: Run, tables: str) ->
     assert loaded("table", "check", "user", *option).code == 0
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("row", "text"),
     [

@@ -61,7 +61,6 @@ def test_a_refused_update_changes_nothing(shop, url, words, says):
     assert stored(url) == before
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("command", ["truncate", "drop"])
 def test_deleting_everything_needs_a_confirmation(shop, url, command):
     before = stored(url)
@@ -193,7 +192,6 @@ def test_sizes_are_those_of_the_stored_pairs(shop, url, monkeypatch, env):
     assert f"text\tapp/\temail\t5\t{size(b'app/idx_email_')}" in lines
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("words", [[], ["user"]])
 def test_scan_points_to_the_tables(shop, words):
     assert "`pytikv table ls`" in shop("scan", *words).err
@@ -210,7 +208,6 @@ def test_a_uuid_stays_on_one_line_of_any_terminal(capsys, monkeypatch, width):
     assert max(map(len, text.splitlines())) <= width
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(("row", "needed"), [('{"id": 9}', "the field 'email'"), ("{}", "fields")])
 def test_put_names_a_missing_field_without_advice_for_files(shop, row, needed):
     done = shop("table", "put", "user", row)
@@ -218,7 +215,6 @@ def test_put_names_a_missing_field_without_advice_for_files(shop, row, needed):
     assert (done.code, done.err) == (2, f"error: a row of table 'user' needs {needed}; {advice}\n")
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("name", ["no member that is a field", "needs the column 'id', but"])
 def test_put_takes_no_value_for_one_of_its_own_messages(shop, name):
     done = shop("table", "put", "user", json.dumps({"id": 9, "email": "e", name: 1}))
@@ -244,7 +240,6 @@ rows, models = Table("row", Row, key="id"), Table("model", Outer, key="id")
 """
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("table", "field", "value", "unknown"),
     [

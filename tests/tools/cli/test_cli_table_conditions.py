@@ -46,7 +46,6 @@ CLASSES = [
 ]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("options", [(), ("--tables", "docks")], ids=["reflected", "declared"])
 @pytest.mark.parametrize("cls", CLASSES, ids=["dataclass", "pydantic"])
 def test_the_text_of_a_condition_gets_the_type_of_its_field(run, new_place, monkeypatch, cls, options):

@@ -32,7 +32,6 @@ def load(run, tmp_path, monkeypatch):
     return load
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("text", "advice", "flags"),
     [
@@ -71,7 +70,6 @@ def test_flags_that_do_not_fit_are_reported(load, flags, said):
     assert said in load("id,code\n1,a\n", *flags).err
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("field", ["data", "union", "checked"])
 def test_put_and_update_refuse_a_surplus_member(run, shapes, field):
     value = '{"city": "Rome", "latitude": 41.9}'

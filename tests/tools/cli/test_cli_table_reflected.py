@@ -53,7 +53,6 @@ def write(url):
     return write
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("options", [{}, {"codec": "msgpack", "shards": 2, "groups": {"n": ["note"]}, "prefix": b"a/"}])
 def test_every_reading_command_works_and_writes_nothing(run, write, url, options):
     before = write(**options)
@@ -137,7 +136,6 @@ class Status(enum.Enum):
     GONE = "cancelled"
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("condition", "count"),
     [

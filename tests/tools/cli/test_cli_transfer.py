@@ -36,7 +36,6 @@ def test_import_by_template(run: Run, airports: str) -> None:
     assert run("get", "NRT").out == "Narita\n"
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("name", ["out.csv", "out.jsonl", "out.csv.gz", "out.jsonl.gz"])
 def test_export_and_import_again(run: Run, tmp_path: Path, name: str) -> None:
     pairs = {r"p/\x00": r"\xff", "p/b": "a\tb", "p/c": "", "q": "not exported"}

@@ -77,7 +77,6 @@ def test_the_module_has_the_declared_tables(run: Run, out: Path, module: str) ->
     assert typed.UsersChanges(age=3) == {"age": 3}
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(("old", "new"), [("age: int", "age: str"), ("age:", "years:"), ("users =", "people =")])
 def test_check_finds_a_stale_module(run: Run, out: Path, old: str, new: str) -> None:
     def check() -> tuple[int, str]:
@@ -107,7 +106,6 @@ def test_a_stale_module_that_the_package_imports_can_be_replaced(run: Run, out: 
     assert run(*WRITE, "--json").json()["tables"] == ["people"]
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("hint", "column"),
     [
@@ -130,7 +128,6 @@ def test_the_column_of_a_type(run: Run, out: Path, hint: str, column: str) -> No
     assert f"age: {column}\n" in ast.unparse(ast.parse(out.read_text()))
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize(
     ("hint", "change"),
     [

@@ -182,7 +182,6 @@ def test_garbage_collection(server: ServerProcess) -> None:
     assert "GC safe point" in seen.words("gc")
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("api_version", "has_transactions", "severity"),
     [("2", False, "warning"), ("1", True, "warning"), ("1", False, "info")],

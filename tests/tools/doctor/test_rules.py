@@ -180,7 +180,6 @@ CASES: list[tuple[Callable[[Any], list[Finding]], Any, Severity, str]] = [
 ]
 
 
-@pytest.mark.long(after=18)
 @pytest.mark.parametrize(
     ("judge", "evidence", "severity", "words"),
     CASES,

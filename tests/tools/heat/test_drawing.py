@@ -48,7 +48,6 @@ def test_no_name_or_key_reaches_the_terminal_as_a_control_sequence():
     assert r"'<b>\x1b]0;x\x07'" in text
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(("width", "height"), [(80, 24), (200, 60), (50, 20)])
 def test_the_live_view_fits_the_screen(width, height):
     borders = [border("order", 0, n) for n in range(100)]

@@ -36,7 +36,6 @@ def versions(db: pytikv.TransactionClient, key: bytes) -> list[bytes | None]:
 # --- garbage ----------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 def test_gc_removes_replaced_versions(db: pytikv.TransactionClient, place: Place) -> None:
     for number in range(3):
         put(db, {b"k": b"%d" % number, b"long": b"%d" % number * 1000})
@@ -66,7 +65,6 @@ def test_gc_keeps_newer_versions(db: pytikv.TransactionClient) -> None:
     assert versions(db, b"k") == [b"2", b"1", b"0"]
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 def test_gc_resolves_locks_first(db: pytikv.TransactionClient, place: Place, leave_locks: LeaveLocks, tikv_has) -> None:
     put(db, {b"a": b"1", b"b": b"1"})
     leave_locks(db, [b"a", b"b"])
@@ -82,7 +80,6 @@ def test_gc_resolves_locks_first(db: pytikv.TransactionClient, place: Place, lea
     later.rollback()
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_older_readers_raise_snapshot_too_old(db: pytikv.TransactionClient, place: Place) -> None:
     put(db, {b"k": b"1"})
     old = db.snapshot(db.current_timestamp())
@@ -100,7 +97,6 @@ def test_older_readers_raise_snapshot_too_old(db: pytikv.TransactionClient, plac
             other.snapshot(old.ts).get(b"k")
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 def test_a_barrier_holds_gc_back(db: pytikv.TransactionClient) -> None:
     put(db, {b"k": b"1"})
     moment = db.current_timestamp()
@@ -118,7 +114,6 @@ def test_a_barrier_holds_gc_back(db: pytikv.TransactionClient) -> None:
         db.set_gc_barrier("late", moment, 60)
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 def test_the_safe_point_never_decreases(db: pytikv.TransactionClient) -> None:
     first = db.gc(0)
     second = db.gc(600)
@@ -181,7 +176,6 @@ def put_ts(place: Place) -> int:
 # --- locks ------------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 def test_locks_are_listed_and_resolved(db: pytikv.TransactionClient, leave_locks: LeaveLocks) -> None:
     first = leave_locks(db, [b"a", b"b", b"c"])
     second = leave_locks(db, [b"d"])
@@ -203,7 +197,6 @@ def test_locks_are_listed_and_resolved(db: pytikv.TransactionClient, leave_locks
     assert db.list_locks() == []
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_many_locks_take_many_pages(
     db: pytikv.TransactionClient, monkeypatch: pytest.MonkeyPatch, leave_locks: LeaveLocks
 ) -> None:
@@ -219,7 +212,6 @@ def test_many_locks_take_many_pages(
 # --- ranges -----------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 def test_destroying_a_range_removes_all_versions(db: pytikv.TransactionClient) -> None:
     put(db, {b"a": b"1", b"b": b"1", b"c": b"1" * 1000, b"d": b"1"})
     moment = put(db, {b"b": b"2", b"c": b"2"})
@@ -233,7 +225,6 @@ def test_destroying_a_range_removes_all_versions(db: pytikv.TransactionClient) -
         remove("a", b"b")
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 def test_unbounded_ranges_end_with_the_keyspace(db: pytikv.TransactionClient) -> None:
     put(db, {b"a": b"1", b"\xff": b"1"})
     if db.config.api_version == 1:
@@ -247,7 +238,6 @@ def test_unbounded_ranges_end_with_the_keyspace(db: pytikv.TransactionClient) ->
 # --- regions ----------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 def test_regions_are_split_where_they_are_not_yet(
     db: pytikv.TransactionClient, place: Place, leave_locks: LeaveLocks, tikv_has
 ) -> None:
@@ -289,7 +279,6 @@ def test_regions_split_during_work_on_a_range(db: pytikv.TransactionClient, plac
 # --- a look inside ----------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 def test_all_versions_of_a_key(db: pytikv.TransactionClient) -> None:
     first = put(db, {b"k": b"short"})
     second = put(db, {b"k": b"long" * 100})
@@ -311,7 +300,6 @@ def test_all_versions_of_a_key(db: pytikv.TransactionClient) -> None:
         db.mvcc("k")  # type: ignore[arg-type]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_lock_is_shown_with_its_purpose(db: pytikv.TransactionClient, leave_locks: LeaveLocks) -> None:
     put(db, {b"k": b"old"})
     # Without a new timestamp, the rollback might share a record with the commit.

@@ -8,7 +8,6 @@ from tests.support.gc_cluster import play
 __all__ = ["play"]
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.tikv("8.5", None)
 def test_a_barrier_exactly_at_the_safe_point_holds_and_one_below_is_refused(play, tikv_profile):
     async def scenario(cluster):

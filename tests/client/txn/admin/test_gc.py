@@ -42,7 +42,6 @@ def die_after_the_commit_point(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Committer, "_commit_others", nothing)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("way", ["gc", "gc_interval"])
 def test_commits_of_other_keyspaces_stay(play: Any, monkeypatch: pytest.MonkeyPatch, way: str) -> None:
     async def scenario(cluster: Cluster) -> None:
@@ -123,7 +122,6 @@ def test_an_old_snapshot_reads_its_data_or_fails(play: Any, monkeypatch: pytest.
 # --- the wait ---------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("way", ["timeout", "ambient"])
 def test_what_does_not_fit_into_the_time_is_left_to_the_next_call(play: Any, way: str) -> None:
     async def scenario(cluster: Cluster) -> None:
@@ -154,7 +152,6 @@ def test_what_does_not_fit_into_the_time_is_left_to_the_next_call(play: Any, way
     play(scenario)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("timeout", [40, 100, 101, 120, 140])
 def test_regular_calls_collect_if_the_timeout_allows_the_search_for_locks(play: Any, timeout: int) -> None:
     """The search takes 30 s, so some timeouts allow for the wait or for the search, but not for both."""

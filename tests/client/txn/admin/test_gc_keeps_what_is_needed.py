@@ -183,7 +183,6 @@ def test_no_lock_is_missed(leave_locks: Any, holders: list[int], page: int, way:
             txn.rollback()
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("way", ["list_locks", "resolve_locks", "gc", "doctor"])
 def test_a_commit_in_progress_hides_no_locks(leave_locks: Any, monkeypatch: pytest.MonkeyPatch, way: str) -> None:
     """While a store writes a 1PC or async commit, it responds to ScanLock with that key's lock as an error."""
@@ -212,7 +211,6 @@ def locks_seen_by_doctor(db: pytikv.TransactionClient) -> tuple[Any, ...]:
     return db._rt.run(doctor_data.locks(site, backend.rt.now() + 20)).locks
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.needs(Feature.SHARED_LOCKS)
 def test_doctor_sees_each_holder_of_a_shared_lock(db: pytikv.TransactionClient) -> None:
     with db.begin(pessimistic=True) as first, db.begin(pessimistic=True) as second:
@@ -236,7 +234,6 @@ def test_a_limit_returns_the_first_locks_of_several_regions(
 # --- raw clients ------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_raw_client_collects_like_a_transactional_client(
     place: Any, db: pytikv.TransactionClient, leave_locks: Any
 ) -> None:

@@ -29,7 +29,6 @@ def lock(db: pytikv.TransactionClient, start_ts: int, key: bytes, primary: bytes
     assert not response.errors
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("clear", [lambda db: db.gc(0), lambda db: db.resolve_locks()], ids=["gc", "resolve_locks"])
 def test_all_left_locks_are_removed(
     db: pytikv.TransactionClient, leave_locks: Callable[..., int], clear: Callable[..., Any]
@@ -48,7 +47,6 @@ def test_all_left_locks_are_removed(
     assert db.list_locks() == []
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_request_that_came_late(db: pytikv.TransactionClient) -> None:
     """A late request locked the primary again after the commit. This client knows of the commit."""
     txn = db.begin()

@@ -107,7 +107,6 @@ def test_an_old_store_that_gets_no_requests_stops_counting(play: Any, change: st
     play(scenario)
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.tikv(*OLD)
 @pytest.mark.parametrize("cas_delete", [False, True])
 def test_a_deletion_by_compare_and_swap_is_refused(url: str, cas_delete: bool) -> None:
@@ -136,7 +135,6 @@ def test_newer_kinds_of_transactions_are_refused(db: pytikv.TransactionClient) -
     assert locks_after_background_work(db) == []
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.tikv("6.5", "7.5", None)
 @pytest.mark.parametrize("fair_locking", [False, True])
 def test_a_late_lock_request_hides_no_lost_lock(
@@ -167,7 +165,6 @@ def test_a_late_lock_request_hides_no_lost_lock(
     assert is_forced is (tikv_profile is None or tikv_profile.release >= "7.2")
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.tikv("5.4", None)
 @pytest.mark.parametrize(
     ("end", "written"), [("commit", None), ("commit", b"other"), ("commit", b"missing"), ("rollback", b"other")]
@@ -217,7 +214,6 @@ def test_a_barrier_holds_or_its_name_is_refused(db: pytikv.TransactionClient) ->
         db.delete_gc_barrier(name)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.tikv("8.5", None)
 def test_a_barrier_is_too_late_only_below_the_safe_point(db: pytikv.TransactionClient) -> None:
     earlier, first, second = (db.current_timestamp() for _ in range(3))

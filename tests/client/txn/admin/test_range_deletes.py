@@ -34,7 +34,6 @@ def stored(db, start=None):
 # --- delete_range -----------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 def test_the_keys_go_in_steps_and_their_history_stays(db, place, monkeypatch):
     monkeypatch.setattr(range_deletes, "_MOST_PAIRS", 4)
     pairs = {b"k%02d" % number: b"v" * 10 * (number + 1) for number in range(40)}
@@ -49,7 +48,6 @@ def test_the_keys_go_in_steps_and_their_history_stays(db, place, monkeypatch):
     assert stored(db, RESERVED_PREFIX) == {}
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 def test_reserved_keys_stay_unless_the_range_begins_among_them(db):
     notes = {DELETION_NOTE_PREFIX + b"1": b"{}"}
     reserved = {RESERVED_PREFIX + name: b"{}" for name in (b"marker", b"record/1", b"running/step/1")} | notes
@@ -164,7 +162,6 @@ def test_a_range_is_deleted_in_transactions_of_a_mebibyte(db):
     assert [db.run(delete_first, b"a", b"d") for _ in range(3)] == [[b"a", b"b"], [b"c"], []]
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("seed", range(8))
 def test_a_step_of_a_range_delete_ends_at_its_first_limit(db, monkeypatch, seed):
     monkeypatch.setattr(range_deletes, "_MOST_PAIRS", 7)
@@ -303,7 +300,6 @@ def test_a_call_that_is_cut_short_leaves_its_second_note(new_place, monkeypatch,
         assert max(decode_note(key).ts for key in stored(db, DELETION_NOTE_PREFIX)) > moments[0]
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("kind", ["embedded v1", "served v1"])
 @pytest.mark.parametrize("raw_key", [b"b", b"c9", b"d"])
 def test_raw_keys_of_api_v1_are_not_destroyed(new_place, kind, raw_key, monkeypatch):
@@ -322,7 +318,6 @@ def test_raw_keys_of_api_v1_are_not_destroyed(new_place, kind, raw_key, monkeypa
         assert (stored(db), list(kv.batch_get([b"a", b"e"]))) == ({}, [b"a", b"e"])
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("reverse", [False, True])
 @pytest.mark.parametrize("beyond", [{}, {b"\xff" * 9: b"2"}])
 def test_a_scan_passes_all_records_with_one_request(new_place, reverse, beyond):

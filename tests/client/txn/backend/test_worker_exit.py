@@ -28,7 +28,6 @@ if __name__ == "__main__":
 """
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("method", ["fork", "forkserver", "spawn"])
 def test_a_worker_leaves_no_locks(new_place, tmp_path, method):
     if method not in multiprocessing.get_all_start_methods():

@@ -94,7 +94,6 @@ READS = [
 
 
 # Each protocol meets each kind of reader, and each way to read.
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("read", "protocol"), [*in_turn(READS[:1], PROTOCOLS), *in_turn(READS[1:], PROTOCOLS)], ids=str
 )
@@ -190,7 +189,6 @@ def test_every_response_with_errors_for_items_is_tested() -> None:
     assert {rpc for rpc in rpcs._ALL if items_with_errors(rpc)} == READS_OF_PAIRS.keys()
 
 
-@pytest.mark.long(after=3)
 @pytest.mark.parametrize("kind", READS_OF_PAIRS, ids=lambda rpc: rpc.name)
 @pytest.mark.parametrize(("api_version", "place"), in_turn(["2", "1"], range(len(KEYS))))
 def test_a_key_that_cannot_be_read_is_not_missing(kind: rpcs.Rpc, api_version: str, place: int) -> None:

@@ -44,6 +44,8 @@ from pytikv.types import Store
 from pytikv.wire.errors import RpcError, Status
 from tests.support import model_cluster
 
+pytestmark = pytest.mark.protobuf_runtime
+
 RESOLVE = kvrpcpb.ResolveLockRequest(start_version=5)
 
 

@@ -270,7 +270,6 @@ def test_threads_share_a_snapshot(db: Db) -> None:
     assert not failures
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @only("db", "1")
 def test_the_latest(db: Db) -> None:
     latest = db.client.snapshot(MAX_TIMESTAMP)
@@ -283,7 +282,6 @@ def test_the_latest(db: Db) -> None:
         list(latest.scan())
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("db", "options"),
     in_turn(MODES, [{"stale_read": True}, {"replica_read": "follower"}, {"replica_read": "closest"}]),
@@ -295,7 +293,6 @@ def test_other_replicas(db: Db, options: dict[str, Any]) -> None:
         assert read(db.client.snapshot(**options), way, KEYS) == OLD
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @only("db", "1")
 def test_rc(db: Db) -> None:
     db.put_long_ago(OLD)
@@ -393,7 +390,6 @@ LISTED = [_listed(name) for name in CASES]
 READS = [case for n in range(len(WAYS)) for case in in_turn(["2" if n else "1"], LISTED, WAYS[n:] + WAYS[:n])]
 
 
-@pytest.mark.long(after=9)
 @pytest.mark.parametrize(("db", "name", "way"), READS, indirect=["db"])
 def test_readers_see_all_or_nothing(db: Db, name: str, way: str) -> None:
     case = CASES[name]
@@ -413,7 +409,6 @@ def test_readers_see_all_or_nothing(db: Db, name: str, way: str) -> None:
     assert read(db.client.snapshot(), "scan", KEYS) == case.wanted
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("db", "case", "pessimistic"),
     [
@@ -581,7 +576,6 @@ def test_for_gc(db: Db) -> None:
     assert db.client.snapshot().batch_get(KEYS) == {**OLD, b"p": b"new", b"z": b"new"}
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_barriers_and_safe_points(db: Db, tikv_has: Any) -> None:
     backend, deadline = db.backend, db.backend.rt.now() + 10
     first, second, third = db.now(ago_ms=9000), db.now(ago_ms=8000), db.now(ago_ms=7000)
@@ -614,7 +608,6 @@ def test_scattering(db: Db) -> None:
     db.run(body())
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_below_the_safe_point(db: Db) -> None:
     db.put_long_ago(OLD)
     deadline = db.backend.rt.now() + 10

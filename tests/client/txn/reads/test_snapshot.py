@@ -64,7 +64,6 @@ def test_reads_see_the_state_at_their_timestamp(world: Any, scripted: Any, versi
     world.run(body())
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("reverse", [False, True])
 @pytest.mark.parametrize(
     ("version", "start", "end"),

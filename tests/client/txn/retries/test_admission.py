@@ -18,7 +18,6 @@ def _small_limits(monkeypatch):
         monkeypatch.setattr(admission, name, value)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("guests", [300, 3000])
 @in_simulation
 async def test_the_work_for_a_crowd_does_not_grow_with_its_size(sim, guests):
@@ -38,7 +37,6 @@ async def test_the_work_for_a_crowd_does_not_grow_with_its_size(sim, guests):
     await sim.assert_nothing_is_left()
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("has_arguments", [True, False])
 @in_simulation
 async def test_calls_on_other_rows_pass_a_crowd(sim, has_arguments):

@@ -100,7 +100,6 @@ async def test_a_crowd_commits_almost_as_fast_as_one_worker(sim, kind, clients, 
     await sim.assert_nothing_is_left()
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("clients", [1, 3])
 @in_simulation
 async def test_only_the_first_guests_get_the_few_places(sim, clients):
@@ -125,7 +124,6 @@ async def test_many_clients_with_one_guest_each_queue_at_the_store(sim, guests):
     await sim.assert_nothing_is_left()
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("isolation", ["SI", "serializable"])
 @pytest.mark.parametrize("clients", [1, 4])
 @in_simulation
@@ -141,7 +139,6 @@ async def test_a_crowd_that_writes_one_row(sim, clients, isolation):
     await sim.assert_nothing_is_left()
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("clients", [1, 4])
 @in_simulation
 async def test_one_line_calls_that_write_one_row(sim, clients, recorder):
@@ -275,7 +272,6 @@ async def test_transactions_without_a_conflict_send_the_same_requests_as_alone(s
     assert seconds < alone_s + 3 * TRIP_S
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("clients", [1, 2])
 @pytest.mark.parametrize(("crowded", "neighbours"), [(2, (1, 3)), (255, (254, 256))])
 @in_simulation
@@ -342,7 +338,6 @@ async def test_a_fetched_key_counts_as_read_only_if_the_retry_reads_it(sim, read
 # --- a transaction that cannot win ------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("limit", [{"attempts": 3}, {}], ids=["attempts", "timeout"])
 @in_simulation
 async def test_the_error_of_a_reader_of_many_busy_rows_shows_the_snapshot(sim, limit):

@@ -130,7 +130,6 @@ def waited_for_by(helper, inner_locks=False, **options):
     return script
 
 
-@pytest.mark.long(after=5, on_tikv=True)
 @each_pair(HELPERS, TWINS, STORES, MODES, INNER_MODES, LEVELS)
 def test_a_transaction_that_meets_its_inner_one_applies_it_at_most_once(
     places, helper, twin, kind, pessimistic, inner_locks, isolation
@@ -139,7 +138,6 @@ def test_a_transaction_that_meets_its_inner_one_applies_it_at_most_once(
     play(script, places[kind], twin)
 
 
-@pytest.mark.long(after=4, on_tikv=True)
 @each_pair(TASKS, STORES, MODES, INNER_MODES)
 def test_a_task_that_the_block_awaits_is_part_of_the_block(places, helper, kind, pessimistic, inner_locks):
     script = (waited_for_by if pessimistic else overtaken_by)(helper, inner_locks)
@@ -188,7 +186,6 @@ def test_a_clash_on_the_second_level_is_not_retried_on_the_first(places, twin, k
     play(script, places[kind], twin)
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 @each_pair(HELPERS, TWINS, LEVELS)
 def test_an_inner_transaction_may_create_a_missing_key(places, helper, twin, isolation):
     async def script(program):
@@ -316,7 +313,6 @@ def test_a_lock_wait_with_a_limit_stays_retryable(places, twin, wait):
     play(script, places["embedded"], twin)
 
 
-@pytest.mark.long(after=1)
 @each_pair(TWINS, MODES, pytest.mark.parametrize("is_outer_first", [False, True]))
 def test_children_of_one_parent_do_not_meet_at_a_guard(places, twin, pessimistic, is_outer_first):
     async def script(program):
@@ -383,7 +379,6 @@ ONE_LINE_CALLS = {
 }
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 @MODES
 @each_value(pytest.mark.parametrize("call", ONE_LINE_CALLS), TWINS, STORES, LEVELS)
 @pytest.mark.filterwarnings("ignore:.* was given the client inside a transaction")
@@ -444,7 +439,6 @@ def test_a_counter_is_not_added_to_twice(places, twin, pessimistic):
 # --- independent inner transactions -----------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 @each_pair(HELPERS, TWINS, STORES, MODES, LEVELS)
 def test_an_independent_inner_transaction_commits_and_stays(places, helper, twin, kind, pessimistic, isolation):
     async def script(program):
@@ -462,7 +456,6 @@ def test_an_independent_inner_transaction_commits_and_stays(places, helper, twin
     play(script, places[kind], twin)
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @each_pair(HELPERS, TWINS, MODES)
 @pytest.mark.usefixtures("short_retry_locks")
 def test_retries_that_repeat_an_inner_transaction_warn_once(places, helper, twin, pessimistic):
@@ -552,7 +545,6 @@ async def write_only_once(program, txn):
 HARMLESS = [take_ids, use_a_new_table, insert_without_an_id, hold_a_lease, only_read, roll_back, write_only_once]
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 @each_pair(pytest.mark.parametrize("step", HARMLESS), TWINS, MODES)
 def test_a_retry_gives_no_warning_for_what_is_safe_to_repeat(places, step, twin, pessimistic):
     async def script(program):
@@ -629,7 +621,6 @@ async def beside(work):
     return task.result()
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @STORES
 @pytest.mark.usefixtures("short_retry_locks")
 def test_conflicts_with_a_task_from_before_the_block_are_retried(places, kind):

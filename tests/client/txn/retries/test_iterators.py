@@ -196,7 +196,6 @@ def made_once():
     return given
 
 
-@pytest.mark.long(after=7, on_tikv=True)
 @TWINS
 @pytest.mark.parametrize("call", CALLS)
 @BESIDE
@@ -231,7 +230,6 @@ SOURCES = {
 }
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @each_pair(pytest.mark.parametrize("source", SOURCES), TWINS, STORES, MODES, LEVELS, STRICTNESS)
 def test_the_rows_of_an_iterator_are_stored_or_the_call_raises(
     places, source, twin, kind, pessimistic, isolation, strict

@@ -153,7 +153,6 @@ def test_the_guide_has_every_anomaly():
     assert list(documented()) == list(ANOMALIES)
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize("anomaly", ANOMALIES)
 def test_an_anomaly_is_possible_where_the_guide_says_so(db, anomaly):
     for level, variants in LEVELS.items():

@@ -75,7 +75,6 @@ def test_a_scan_keeps_digests_in_place_of_its_pairs(db, monkeypatch):
     assert peaks[2] - peaks[1] < 400_000
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kept_bytes", [read_log.KEPT_BYTES, 1000], ids=["pairs", "digests"])
 @pytest.mark.parametrize("reverse", [False, True])
 def test_taking_the_first_pair_again_and_again_keeps_the_check_linear(db, monkeypatch, reverse, kept_bytes):

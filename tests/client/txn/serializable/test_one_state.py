@@ -21,7 +21,6 @@ READS = {
 }
 
 
-@pytest.mark.long(after=6, on_tikv=True)
 @pytest.mark.parametrize("read", READS)
 @pytest.mark.parametrize("rolls_back", [False, True])
 def test_a_body_that_gives_up_on_a_mixed_state_is_run_again(db, rolls_back, read):

@@ -229,7 +229,6 @@ def test_a_scan_does_not_read_what_lies_below_an_own_write(db):
     assert commits(txn)
 
 
-@pytest.mark.long(after=5, on_tikv=True)
 @pytest.mark.parametrize("cache", [True, False])
 @pytest.mark.parametrize("lock", ["put", "lock_keys", "get_for_update", "exists_for_update"])
 @pytest.mark.parametrize("reads_first", [True, False])
@@ -320,7 +319,6 @@ def test_a_transaction_that_only_reads_never_conflicts(db):
 # --- errors and options -----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 @BOTH
 def test_the_error_names_the_key_and_nothing_stays_behind(place, pessimistic):
     with place.connect() as db:

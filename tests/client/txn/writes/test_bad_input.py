@@ -17,6 +17,8 @@ from tests.support.cases import in_turn, only
 from tests.support.places import EMBEDDED
 from tests.support.txn_world import Node, simulated
 
+pytestmark = pytest.mark.protobuf_runtime
+
 MIB = 1 << 20
 TWO_PC = {"async_commit": False, "one_pc": False}
 KINDS: dict[str, dict[str, Any]] = {
@@ -54,7 +56,6 @@ def write(txn: pytikv.Transaction, key: bytes, value: bytes) -> None:
 # --- sizes ------------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize(
     ("target", "kind"), [*in_turn([MEMORY], ["1PC", "2PC"]), *in_turn(TARGETS[1:], KINDS)], indirect=["target"]
 )
@@ -101,7 +102,6 @@ def test_a_key_that_is_too_long(db: pytikv.TransactionClient, kind: str) -> None
     assert list(db.snapshot().scan()) == []
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @only("target", MEMORY, "server v2")
 def test_redacted_keys_stay_hidden_in_refusals(db: pytikv.TransactionClient) -> None:
     pytikv.redact_keys(True)

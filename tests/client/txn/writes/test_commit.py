@@ -20,6 +20,8 @@ from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import Timestamp
 from tests.support.txn_world import Fault, Node, Store, error_of, simulated
 
+pytestmark = pytest.mark.protobuf_runtime
+
 TWO_PC = {"async_commit": False, "one_pc": False}
 ASYNC = {"one_pc": False}
 PROTOCOLS: list[dict[str, Any]] = [TWO_PC, ASYNC, {}, {"pessimistic": True}, {"pessimistic": True, **TWO_PC}]
@@ -422,7 +424,6 @@ def test_a_scan_with_a_limit_asks_for_the_keys_that_the_transaction_has_deleted_
 # --- batches and regions ----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("options", PROTOCOLS, ids=str)
 def test_many_keys_in_many_batches_and_regions(store: Store, options: dict[str, Any]) -> None:
     store.split(b"k0090", b"k0180")

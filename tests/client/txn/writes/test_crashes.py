@@ -70,7 +70,6 @@ CASES = [
 ]
 
 
-@pytest.mark.long(after=4)
 @pytest.mark.parametrize(("options", "borders", "step", "when"), CASES)
 def test_the_next_reader_sees_all_or_nothing(
     world: World, options: dict[str, Any], borders: tuple[bytes, ...], step: tuple[str, int], when: str

@@ -98,7 +98,6 @@ def play(kind: str, name: str, deed: Any, key: bytes, late_s: float) -> str:
         return str(store.run(run(), node))
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("kind", list(KINDS))
 def test_outcomes_stay_true(kind: str) -> None:
     names = ["KvFlush", "KvCommit"] if kind == "pipelined" else ["KvPrewrite", "KvCommit"]

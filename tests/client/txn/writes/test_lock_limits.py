@@ -75,7 +75,6 @@ def test_waiters_beyond_the_side_channel_wait_in_the_client(fleet, rt, monkeypat
     assert run(fleet, rt, {"bulkhead": 2}, lambda db: crowd(rt, db, 6)) < 0.4
 
 
-@pytest.mark.long(after=1)
 @each_limit
 def test_a_circle_of_tasks_has_one_victim(fleet, rt, options):
     async def use(db):
@@ -123,7 +122,6 @@ def write(txn, key):
     return "committed"
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("kind", "options"),
     [

@@ -61,7 +61,6 @@ SECOND_CALLS: dict[str, Any] = {
 }
 
 
-@pytest.mark.long(after=7)
 @pytest.mark.parametrize("second", SECOND_CALLS)
 @pytest.mark.parametrize("first", ["lock_keys", "get_for_update", "exists_for_update"])
 @pytest.mark.parametrize("fair", [False, True], ids=["plain", "fair"])

@@ -101,7 +101,6 @@ def test_the_response_to_the_commit_of_the_primary_is_lost(store: Store, kind: s
     assert case.seen == truth
 
 
-@pytest.mark.long(after=8)
 @pytest.mark.parametrize(
     ("kind", "name"),
     [
@@ -276,7 +275,6 @@ CANCELLATIONS = [
 ]
 
 
-@pytest.mark.long(after=13)
 @pytest.mark.parametrize(("kind", "step", "served"), CANCELLATIONS)
 def test_a_cancelled_commit_keeps_its_outcome(store: Store, kind: str, step: tuple[str, int], served: bool) -> None:
     case = Case(store, kind)

@@ -50,7 +50,6 @@ async def wait_after_kill(store, dying, reader, work):
     return reader.rt.now() - began, first is not None
 
 
-@pytest.mark.long(after=4)
 @BOTH
 @pytest.mark.parametrize("shape", SHAPES)
 @pytest.mark.parametrize("moment", ["without the primary", "without a secondary", "before the commit"])
@@ -89,7 +88,6 @@ def test_locks_without_the_promise_keep_their_ttl(store, monkeypatch, how):
     assert waited_s > 19
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("pessimistic", "shape"), [(False, "large check"), (False, "large writes"), (True, "small check")]
 )

@@ -137,7 +137,6 @@ def write(client: Any, pairs: dict[bytes, bytes], **options: Any) -> Any:
 # --- what programs do -------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=4, on_tikv=True)
 @pytest.mark.parametrize(
     ("place", "kind"),
     [
@@ -175,7 +174,6 @@ def test_a_day_in_the_life(place: Place, kind: str) -> None:
     assert db.snapshot().get(b"a") == b"2"
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @only("place", MEMORY, "server v2")
 def test_conflicts_and_locks(place: Place) -> None:
     db, other = place.client(), place.client()
@@ -204,7 +202,6 @@ def test_conflicts_and_locks(place: Place) -> None:
     assert db.snapshot().batch_get([b"a", b"b"]) == {b"a": b"3", b"b": b"2"}
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize(
     ("place", "fair", "key"),
     [
@@ -240,7 +237,6 @@ def test_a_lost_lock_is_not_taken_again(place: Place, fair: bool, key: bytes) ->
     assert db.snapshot().get(key) == b"other"
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @only("place", MEMORY, "server v2")
 def test_a_lock_is_handed_over_between_threads(place: Place) -> None:
     db = place.client()
@@ -261,7 +257,6 @@ def test_a_lock_is_handed_over_between_threads(place: Place) -> None:
     assert db.snapshot().get(b"a") == b"2"
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("place", "options"),
     [*in_turn([MEMORY, DISK], LOCKING), *in_turn(["server v2", "server v1"], LOCKING)],
@@ -400,7 +395,6 @@ DEATHS = [
 ]
 
 
-@pytest.mark.long(after=5)
 @pytest.mark.parametrize(("place", "kind", "served"), DEATHS, indirect=["place"])
 def test_the_next_reader_sees_all_or_nothing(place: Place, kind: str, served: bool) -> None:
     """The client crashes at its first request, then at its second and so on. Locks expire after 30 ms."""
@@ -452,7 +446,6 @@ def _pipelined_dies(place: Place, db: Any, served: bool) -> None:
 # --- responses that the wire loses ------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("place", ["server v2"], indirect=True)
 @pytest.mark.breaks_protocol
 @pytest.mark.own_server("drops a response inside the store")

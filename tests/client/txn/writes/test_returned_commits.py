@@ -6,7 +6,6 @@ from tests.support.places import EMBEDDED
 from tests.support.txn_world import simulated
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("one_pc", [False, True])
 @pytest.mark.parametrize("kind", [pytest.param("embedded", marks=EMBEDDED), "served"])
 def test_a_queue_of_commits_stays_behind_the_next_timestamp(new_place, kind, one_pc):

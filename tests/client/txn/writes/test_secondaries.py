@@ -93,7 +93,6 @@ def test_secondaries_are_committed_without_another_thread(
     del background.start  # type: ignore[method-assign]
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_region_that_has_changed(server: Server, db: pytikv.TransactionClient, kind: str) -> None:
     """The store refuses the requests, so the background repeats them."""
@@ -104,7 +103,6 @@ def test_a_region_that_has_changed(server: Server, db: pytikv.TransactionClient,
     until(lambda: db.snapshot().get(b"z") is not None and not server.locks)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("kind", KINDS)
 def test_an_idle_client_repeats_a_refused_request(server: Server, monkeypatch: pytest.MonkeyPatch, kind: str) -> None:
     monkeypatch.setattr("pytikv.rt.housekeeper.PARK_AFTER_S", 3600.0)
@@ -158,7 +156,6 @@ def test_many_keys_are_left_to_the_background(server: Server, db: pytikv.Transac
     until(lambda: not server.locks)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_call_with_several_transactions_does_not_wait_for_its_own_locks(new_place: Any, kind: str) -> None:
     """The jobs of tables are such calls. Each commit must be sent before the call waits for anything."""

@@ -44,7 +44,6 @@ CASES = {
 }
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("pessimistic", [False, True], ids=["optimistic", "pessimistic"])
 @pytest.mark.parametrize("case", CASES)
 def test_a_reader_waits_for_a_commit_on_a_slow_link(play, case, pessimistic):

@@ -51,7 +51,6 @@ async def ended(node: Node, how: str) -> Any:
 # --- life -------------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=12)
 @pytest.mark.parametrize("operation", OPERATIONS)
 @pytest.mark.parametrize(
     ("how", "text"),

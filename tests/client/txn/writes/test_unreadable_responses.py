@@ -12,6 +12,8 @@ import pytest
 import pytikv
 from pytikv.errors import CommitUndetermined, Outcome, ServerError
 
+pytestmark = pytest.mark.protobuf_runtime
+
 GARBAGE = [b"\xff\xff", b"\x0a\xff", b"\x0a\x05\x0a\x7f", b"\x12\xff\xff\x03x", b"\x1a"]
 READ, WRITE = Outcome.NOT_APPLIED, Outcome.UNDETERMINED
 
@@ -67,7 +69,6 @@ def test_reads_of_transactions(url: str) -> None:
                 assert caught.value.outcome is READ
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("options", "name", "is_in_doubt"),
     [

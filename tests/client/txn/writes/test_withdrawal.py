@@ -55,7 +55,6 @@ async def result_of(node, task, seconds):
     return task.result()
 
 
-@pytest.mark.long(after=9)
 @EACH_KIND
 @EACH_ORDER
 @pytest.mark.parametrize("regions", [1, 2])
@@ -84,7 +83,6 @@ async def test_a_holder_reads_and_locks_the_other_keys_of_the_commit_at_once(
     assert store.locks() == 0
 
 
-@pytest.mark.long(after=4)
 @EACH_KIND
 @EACH_ORDER
 @pytest.mark.parametrize("regions", [1, 2])
@@ -107,7 +105,6 @@ async def test_a_commit_succeeds_after_the_holder_has_rolled_back(store, node, k
     assert store.locks() == 0
 
 
-@pytest.mark.long(after=5)
 @EACH_KIND
 @pytest.mark.parametrize("change", ["put", "lock"])
 @pytest.mark.parametrize("key", [b"a", b"z"], ids=["held key", "free key"])
@@ -164,7 +161,6 @@ async def test_the_wait_ends_with_the_time_of_the_call(store, node):
     assert store.locks() == 0
 
 
-@pytest.mark.long(after=4)
 @pytest.mark.parametrize("name", ["KvPrewrite", "KvBatchRollback", "KvPessimisticLock", "KvPessimisticRollback"])
 @pytest.mark.parametrize("what", ["drop answer", "stale", 0.07])
 @simulated
@@ -201,7 +197,6 @@ async def test_a_holder_ends_the_commit_of_another_client_that_waits_for_it(stor
     assert await node.read(held, free) == [None, b"pessimistic"]
 
 
-@pytest.mark.long(after=1)
 @EACH_KIND
 @simulated
 async def test_neither_side_starves(store, node, kind):

@@ -29,7 +29,6 @@ def db_0_3(db):
     return db
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("tier", ["free", "trial", "gold", "reviewed"])
 def test_each_release_opens_the_table_at_once_or_after_the_advised_migration(db_0_3, migrations, tier):
     teams, members = release(tier)

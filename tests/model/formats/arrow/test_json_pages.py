@@ -124,7 +124,6 @@ def test_generated_classes_and_pages(data):
     event(str(is_decoded_alike(table, data.draw(st.sampled_from([None, ["a"]])), bodies)))
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("block_bytes", [1, 100, 1000])
 def test_a_page_of_many_blocks_keeps_its_order_and_takes_rows_longer_than_a_block(monkeypatch, block_bytes):
     monkeypatch.setattr("pytikv.model.formats.arrow.json_pages._BLOCK_BYTES", block_bytes)
@@ -210,7 +209,6 @@ def values_of(table, snapshot):
     return [{name: getattr(row, name) for name in field_names_of(table)} for row in table.select().iter(snapshot)]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("cls", "both", "options"),
     [
@@ -256,7 +254,6 @@ def test_a_stored_row_that_does_not_fit_is_the_error_of_a_query(db):
         Table("row", Renamed, key="id").select().arrow(db.snapshot()).read_all()
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
 def test_expired_rows_are_hidden_in_streams_and_exports(db, tmp_path, codec):
     table = Table("row", New, key="id", expires="until", codec=codec)

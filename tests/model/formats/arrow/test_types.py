@@ -100,7 +100,6 @@ def test_constraints_of_the_class_choose_the_type(db, kind, hint, value, name):
     assert (str(column.type), column.to_pylist()) == (name, [value])
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("hint", "fitting", "value", "other"),
     [

@@ -49,7 +49,6 @@ def test_a_new_field_needs_a_missing_value_that_json_can_store(folder, default):
     folder.make(table({"limit": (float, default)}), values={"made.limit": 1e9})
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("is_dropped", [False, True])
 @pytest.mark.parametrize("options", [{"index": ["at"]}, {"index": [("at", "id")]}, {"expires": "at"}])
 def test_the_value_for_the_rows_of_the_other_release_must_suit_its_index(folder, options, is_dropped):

@@ -9,6 +9,8 @@ from pytikv.model.schema.definition.stored_form import decode, encode
 from pytikv.model.schema.definition.text import type_text
 from pytikv.model.storage.location import TableLocation
 
+pytestmark = pytest.mark.python_version
+
 FIRST = """
 fields = [Field("id", int), Field("n", int | None), Field("home", Record("Home", Field("city", str)))]
 before = [CreateTable("t", fields, key="id", index=["n"], checks={"n": c.n > 0})]

@@ -37,7 +37,6 @@ def test_both_names_work_until_finish_but_not_together(folder, schemas):
         fitted(table({"mail": str, "email": str}), folder.applied)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("fields", "options", "message"),
     [

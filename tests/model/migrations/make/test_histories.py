@@ -27,7 +27,6 @@ def meaning(schema):
     return bare(schema.record.type), schema.key, indexes, schema.checks
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("seed", seed_cases(6, in_ci=2))
 def test_replaying_the_files_gives_the_schema_of_the_classes(folder, seed):
     history = History(seed)

@@ -72,7 +72,6 @@ def test_a_rename_or_drop_is_never_guessed(folder):
     assert before == ['RenameField("made", "mail", "email")']
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize(
     ("answers", "message"),
     [
@@ -135,7 +134,6 @@ def test_a_rule_that_would_refuse_the_fill_goes_first(folder, rule):
     assert folder.make(table({}), drops=["made.n"])[1] == ['DropField("made", "n", fill=0)']
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("old", "new", "types"),
     [
@@ -159,7 +157,6 @@ def test_another_type_waits_for_finish(folder, old, new, types):
     assert folder.make(table({"x": new})) == ([], [f'AlterField("made", "x", {one})' for one in types])
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("old", "new", "reason"),
     [
@@ -274,7 +271,6 @@ def test_a_changed_index_is_built_beside_the_old_one(folder, keys):
     assert [fitted(one, folder.applied).indexes for one in (old, new)] == [{"nick": "nick"}, {"nick": "nick-2"}]
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("order", [1, -1])
 @pytest.mark.parametrize(("names", "made"), [("ab", 2), ("ba", 2), ("b", 1)])
 def test_equal_indexes_are_joined_unless_one_declaration_has_both(folder, order, names, made):
@@ -329,7 +325,6 @@ def test_a_default_becomes_the_missing_value_where_other_classes_need_one(folder
         folder.make(new)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("fields", "name", "note"),
     [
@@ -346,7 +341,6 @@ def test_a_note_names_what_could_surprise(folder, fields, name, note):
     assert note in folder.text.replace("\n    #", "")
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("around", "is_noted"),
     [

@@ -23,6 +23,8 @@ from pytikv.model.schema.definition.text import type_text
 from pytikv.model.schema.definition.values import fault_of
 from tests.model.migrations.make.folders import record, table
 
+pytestmark = pytest.mark.python_version
+
 DAY = datetime.date(2027, 1, 2)
 NOON = datetime.datetime(2027, 1, 2, 12, tzinfo=datetime.timezone(datetime.timedelta(hours=1)))
 Bits = enum.IntFlag("Bits", "A B")

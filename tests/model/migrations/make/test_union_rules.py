@@ -7,8 +7,6 @@ import pytest
 from pytikv.model import Index, SchemaError, columns
 from tests.model.migrations.make.folders import model, table
 
-pytestmark = pytest.mark.long(after=1)
-
 RULES = {
     "index": lambda column: {"index": [Index(column, name="rule")]},
     "condition": lambda column: {"index": [Index("id", where=column > 0, name="rule")]},

@@ -94,7 +94,6 @@ SAMPLES_0_4 = {
 }
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("path", SAMPLES_0_4, ids=lambda path: path.name)
 def test_the_facts_and_unfinished_jobs_of_0_4(folder, tmp_path, path):
     with opened(path.with_suffix(".json"), tmp_path) as db:
@@ -106,7 +105,6 @@ def test_text_keys_that_another_program_has_written(folder, db):
     adopt(folder, db, [users(keys="text", unique=["email"])])
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("stored", "file", "reason"),
     [
@@ -148,7 +146,6 @@ def assert_refused(folder, db, file, reason):
     assert pairs(db) == before
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("fields", "options", "file", "reason"),
     [

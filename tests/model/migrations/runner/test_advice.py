@@ -7,8 +7,6 @@ import pytest
 from pytikv.model import SchemaError
 from tests.model.migrations.runner.shop import BACKFILL, RAISE, Order, column, orders
 
-pytestmark = pytest.mark.long(after=1)
-
 COUNT = """
 from tests.model.migrations.runner.shop import orders, users
 def count(db):

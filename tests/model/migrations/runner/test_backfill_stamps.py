@@ -46,7 +46,6 @@ def stamps(db, table):
     return [(row.revision, row.changed == THEN) for row in table.select().all(db)]
 
 
-@pytest.mark.long(after=2)
 @pytest.mark.parametrize("keeps", [False, True])
 @pytest.mark.parametrize(
     "options",
@@ -61,7 +60,6 @@ def test_only_changed_rows_are_written(folder, db, options, keeps):
     assert table.update(db, 2, value="x").changed > THEN
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("hint", "values"),
     [

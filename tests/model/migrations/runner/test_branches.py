@@ -12,8 +12,6 @@ from tests.model.migrations.runner.pull_requests import TABLES, Team
 from tests.model.migrations.runner.shop import BACKFILL, RAISE, Order, column, orders, rows, stored_schema, texts, users
 from tests.support.cases import seed_cases
 
-pytestmark = pytest.mark.long(after=1)
-
 HOTFIX = 'AddField("order", "note", str | None), AddIndex("order", "note")'
 LOOK = 'Backfill("order", look)'
 

@@ -6,8 +6,6 @@ from pytikv.model import SchemaError
 from pytikv.model.migrations.files import load, replay
 from tests.model.migrations.runner.shop import rows, stored_schema
 
-pytestmark = pytest.mark.long(after=1)
-
 TABLES = """
 CreateTable("shelf", [Field("id", int)], key="id"),
 CreateTable("card", [Field("id", int)], key="id"),

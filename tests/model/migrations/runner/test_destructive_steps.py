@@ -10,8 +10,6 @@ from pytikv.model import SchemaError, Table
 from tests.model.migrations.make.folders import record
 from tests.model.migrations.runner.shop import BACKFILL, ORDER, RAISE, column, pairs, rows
 
-pytestmark = pytest.mark.long(after=1)
-
 PAST, FUTURE = (datetime.datetime(year, 1, 1, tzinfo=datetime.UTC) for year in (2001, 9000))
 Home = record("Home", zip=str, city=str)
 Guest = record("Guest", id=int, fax=str, home=Home, due=datetime.datetime, end=datetime.datetime, copy=(str, ""))

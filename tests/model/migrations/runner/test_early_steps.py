@@ -14,8 +14,6 @@ from tests.model.migrations.runner.pull_requests import TABLES, Team
 from tests.model.migrations.runner.shop import BACKFILL, RAISE, USER, column, fill, pairs, rows, stored_schema, texts
 from tests.support.cases import seed_cases
 
-pytestmark = pytest.mark.long(after=1)
-
 CODE = "from datetime import datetime\nfrom typing import Literal\ndef look(given): pass"
 JOB = """CreateTable(
     "job",

@@ -140,7 +140,6 @@ def test_a_backfill_must_return_what_it_changes(shop, db):
     assert column(db) == [1, 2, 3, 4, 5]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("result", ["None", "{'credit': 1}"])
 def test_a_backfill_must_return_what_it_changes_in_place(shop, db, result):
     code = f"def add_one(row): row['tags'][0].append(1); return {result}"
@@ -163,7 +162,6 @@ def test_extra_members_must_fit_the_field_that_takes_their_name(folder, db):
     assert column(db, "color") == ["red"]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("step", ['AddCheck("login", "id", c.id > 0)', 'AlterTable("login", expires=None)'])
 def test_an_expired_row_neither_fails_a_check_nor_comes_back(folder, db, step):
     cls = dataclasses.make_dataclass("Login", [("id", int), ("until", datetime.datetime)])
@@ -204,7 +202,6 @@ def test_a_plain_function_cannot_share_an_unnamed_store_with_an_asyncio_client(f
         asyncio.run(main())
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("first", "corrected"),
     [

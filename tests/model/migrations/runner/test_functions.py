@@ -11,8 +11,6 @@ import pytikv
 from pytikv.model import Index, RowError, SchemaError, Table, UniqueViolation, columns
 from tests.model.migrations.runner.shop import ORDER, USER, Order, column, fill, orders, rows
 
-pytestmark = pytest.mark.long(after=1)
-
 COPY = """
 import dataclasses
 from pytikv.model import Table

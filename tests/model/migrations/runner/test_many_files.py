@@ -110,7 +110,6 @@ def deploys_as_one_file(folder, db, deployed, commit):
     return True
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("seed", seed_cases(8, in_ci=2))
 def test_files_deploy_together_whenever_one_file_would(folder, db, seed):
     team, db, production = Team(seed), db, Production(db)
@@ -136,7 +135,6 @@ def test_files_deploy_together_whenever_one_file_would(folder, db, seed):
         assert set(folder.states(db)) == {"finished"}
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("seed", range(6))
 def test_no_earlier_history_lets_a_drop_pass_an_empty_file(shop, db, seed):
     rng = random.Random(seed)

@@ -44,7 +44,6 @@ def find(db): assert users(index=["email"]).select(email="1@shop").count(db) == 
 """
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("last", ['Run(find, "user")', ""])
 @pytest.mark.parametrize("is_interrupted", [False, True])
 def test_the_first_rows_are_indexed_before_the_next_run_and_at_the_end(folder, db, last, is_interrupted):
@@ -80,7 +79,6 @@ def test_a_server_needs_one_wait(folder, monkeypatch, seeded):
         assert (report.rows, report.problems) == (seeded + 1, [])
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("credit", [1, -1])
 def test_a_row_from_a_program_with_an_older_schema_is_indexed_or_refused(folder, db, new_place, credit):
     folder.write(1, USER % "")

@@ -39,7 +39,6 @@ def drop_and_add(shop, db, steps, when="after"):
     shop.write(3, steps[1], code=RAISE).apply(db)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("when", ["after", "before"])
 @pytest.mark.parametrize("steps", [TABLE, FIELD], ids=["table", "field"])
 def test_apply_refuses_and_its_advice_keeps_the_data(shop, db, saved, tmp_path, steps, when):

@@ -28,8 +28,6 @@ from tests.model.migrations.runner.shop import (
 from tests.support.cases import seed_cases
 from tests.support.dropped_tables import drop_stored_table
 
-pytestmark = pytest.mark.long(after=1)
-
 NOTE = 'AddField("user", "note", str | None)'
 SEED = "from tests.model.migrations.runner.shop import fill\ndef seed(db): fill(db, 2)"
 

@@ -17,8 +17,6 @@ from tests.model.migrations.runner.shop import ORDER, RAISE, USER, Order, User, 
 from tests.support.cases import seed_cases
 from tests.support.stopped_jobs import interrupt
 
-pytestmark = pytest.mark.long(after=3)
-
 ADD = 'AddField("user", "cents", int, missing=0)'
 DROP = 'DropField("user", "credit")'
 BACKFILL = 'Backfill("user", to_cents)'

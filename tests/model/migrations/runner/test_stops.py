@@ -24,8 +24,6 @@ from tests.model.migrations.runner.shop import (
     users,
 )
 
-pytestmark = pytest.mark.long(after=1)
-
 PAST = datetime.datetime(2001, 1, 1, tzinfo=datetime.UTC)
 FILL = """
 from pytikv.model.migrations import Backfill

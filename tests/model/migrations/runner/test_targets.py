@@ -75,7 +75,6 @@ def test_wrong_targets_are_refused(shop, db):
         shop.finish(db, to="0001_step")
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("seed", seed_cases(5, in_ci=2))
 def test_each_release_of_a_generated_history_works_at_its_target(folder, db, seed):
     team = Team(seed)

@@ -42,7 +42,6 @@ def start(folder, db, release, mistake):
     bills.put(db, Bill(id=1, payer=1, **{name: PAST if name == mistake else FUTURE for name in ("due", "end")}))
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(("rule", "kept", "mistake"), CHANGES)
 def test_a_change_of_a_rule_is_undone_while_both_releases_run(folder, db, rule, kept, mistake):
     old, new = tables(**{rule: kept}), tables(**{rule: mistake})
@@ -57,7 +56,6 @@ def test_a_change_of_a_rule_is_undone_while_both_releases_run(folder, db, rule, 
     assert (old[1].exists(db, 1), old[1].check(db).problems, folder.deploy(db)) == (True, [], [])
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("finishes_first", [False, True])
 @pytest.mark.parametrize(("first", "last"), [(None, None), (None, "end"), ("end", "end")])
 def test_no_command_lets_an_undone_expiry_delete_rows(folder, db, first, last, finishes_first):
@@ -101,7 +99,6 @@ def test_a_reference_is_dropped_if_its_index_goes_meanwhile(shop, db):
     assert {step.state for step in shop.status(db)[2].steps} == {"done"}
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("stored_name", ["credit", "credit-2", "other"])
 def test_make_undoes_the_drop_of_an_index_whatever_its_stored_name(db, tmp_path, stored_name):
     folder = Folder(tmp_path)
@@ -115,7 +112,6 @@ def test_make_undoes_the_drop_of_an_index_whatever_its_stored_name(db, tmp_path,
     assert list(Table.reflect(db, "user").schema.indexes) == [stored_name]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("last", ['AddReference("post", "user", "user")', 'DropReference("post", "user")'])
 @pytest.mark.parametrize("between", ['AlterField("post", "user", int)', 'Run(purge, "user")', 'Run(purge, "order")'])
 def test_the_rule_of_a_reference_is_replaced_if_a_step_needs_that_meanwhile(shop, db, between, last):

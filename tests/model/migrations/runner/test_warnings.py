@@ -68,7 +68,6 @@ def created(folder, db, table, *rows):
     return table
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("options", [{}, {"keys": "text"}, {"shards": 4}])
 def test_a_validator_that_changes_the_key(folder, db, said, options):
     old = Table("user", model("User", name=str, age=(int, 0)), key="name", **options)
@@ -84,14 +83,12 @@ def test_a_validator_that_changes_the_key(folder, db, said, options):
     assert (said(folder.apply, db), new.check(db).problems) == ("", [])
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("validator", [int, lambda text: {}[text]])
 def test_a_validator_that_rejects_a_stored_row(shop, db, said, validator):
     _new = Table("user", model("User", id=int, email=Annotated[str, pydantic.AfterValidator(validator)]), key="id")
     assert "User does not fit a stored row of table 'user'" in said(shop.apply, db)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("fields", [{}, {"until": datetime.datetime | None}])
 def test_validators_are_not_tried_on_expired_rows(folder, db, said, fields):
     Login = model("Login", id=int, name=str, until=datetime.datetime | None)
@@ -103,7 +100,6 @@ def test_validators_are_not_tried_on_expired_rows(folder, db, said, fields):
     assert "miss a row" in said(folder.apply, db)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("keys", ["binary", "text"])
 def test_rows_that_suit_their_validators_get_no_warning(folder, db, said, keys):
     Post = model("Post", at=datetime.datetime, author=Lowered, topic=str, text=Lowered)
@@ -124,7 +120,6 @@ def test_validators_are_tried_on_few_rows_if_these_are_large(folder, db):
     assert 5 < len(seen) < 12
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("before", "after", "reason"),
     [

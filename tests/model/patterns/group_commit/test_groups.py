@@ -26,7 +26,6 @@ async def test_a_lone_call_takes_the_time_and_requests_of_run(sim):
     assert sim.requests() == requests
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("limits", "commits"), [({}, 2), ({"max_calls": 4}, 4), ({"max_bytes": 250}, 5), ({"max_seconds": 0.008}, 7)]
 )

@@ -40,7 +40,6 @@ def book_without_the_index(db):
     table.put(db, Booking(id=2, room=7, guest=2))
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("read", "pessimistic", "writes_a_note"), list(itertools.product(READS, *[[False, True]] * 2)))
 def test_a_commit_fails_if_an_index_that_was_read_is_out_of_use(db, bookings, read, pessimistic, writes_a_note):
     notes = Table("note", Note, key="id")
@@ -54,7 +53,6 @@ def test_a_commit_fails_if_an_index_that_was_read_is_out_of_use(db, bookings, re
     assert table.get(db, 3) is None
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("pessimistic", [False, True])
 def test_a_commit_does_not_depend_on_other_indexes(db, bookings, pessimistic):
     notes = Table("note", Note, key="id")

@@ -17,7 +17,6 @@ TAG = ("tag", str, "")
 MISFITS = {"shards": (TAG, {"shards": 2}), "codec": (TAG, {"codec": "msgpack"}), "tag": (("tag", bytes, b""), {})}
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @each_pair(
     pytest.mark.parametrize("has_schema", [True, False]),
     pytest.mark.parametrize("expires", [None, "until"]),
@@ -54,8 +53,7 @@ def test_the_catalog_row_does_not_grow_with_the_class(db):
 
 
 @pytest.mark.parametrize("ts", [None, pytikv.types.MAX_TIMESTAMP])
-def test_reads_ask_for_the_catalog_once_in_a_lease(db, ts, monkeypatch):
-    monkeypatch.setattr(leases, "LEASE_S", 600)
+def test_reads_ask_for_the_catalog_once_in_a_lease(db, ts, monkeypatch, lasting_leases):
     users = release(NAME)
     write(db, users)
     monkeypatch.setattr(leases.Leases, "read", None)

@@ -53,7 +53,6 @@ def test_a_table_cannot_take_the_keys_of_another_tables_index(db, declare, name,
     assert course.select(status="open").count(db) == 1
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("has_catalog", [False, True])
 @pytest.mark.parametrize("kind", ["index", "unique"])
 def test_tables_that_already_share_an_index_are_read_and_keep_their_entries(db, declare, kind, has_catalog):

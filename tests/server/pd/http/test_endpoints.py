@@ -122,7 +122,6 @@ def test_values(with_server):
     with_server(body)
 
 
-@pytest.mark.long(after=3)
 @pytest.mark.parametrize(
     ("path", "status"),
     [

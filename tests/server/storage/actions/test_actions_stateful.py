@@ -542,7 +542,6 @@ def _step(machine: Transactions, dice: random.Random) -> None:
     dice.choices(choices, weights)[0]()
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("seed", seed_cases(20, in_ci=7))
 def test_random_transactions(seed: int) -> None:
     dice = random.Random(seed)

@@ -421,7 +421,6 @@ ALL = {
 }
 
 
-@pytest.mark.long(after=21)
 @pytest.mark.parametrize("text", ALL.values(), ids=ALL.keys())
 def test_prewrite_and_commit(transcript: Transcript, text: str) -> None:
     transcript.check(text)

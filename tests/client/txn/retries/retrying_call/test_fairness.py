@@ -37,7 +37,6 @@ async def waits_beside(sim, clients, work_s, call, seconds):
     return waits
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("kind", ["begin", "inner run"])
 @in_simulation
 async def test_a_writer_without_turns_commits_between_the_lock_windows(sim, kind):

@@ -26,7 +26,6 @@ async def add_slowly(txn, rt, seconds):
     await txn.put(b"row", b"%d" % (count + 1))
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(("work_s", "deadline_s"), [(0.02, 0.2), (0.0, 0.04)])
 @in_simulation
 async def test_an_overloaded_row_keeps_its_rate_when_calls_have_deadlines(sim, work_s, deadline_s):
@@ -213,7 +212,6 @@ async def test_a_pessimistic_transaction_is_not_stopped_at_a_row_that_it_has_loc
     assert counted.attempts == 5
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(("reading_s", "keeps_turn"), [(2.5, True), (20, False)])
 @in_simulation
 async def test_a_holder_that_is_busy_reading_keeps_its_turn_for_some_seconds(sim, reading_s, keeps_turn):

@@ -66,7 +66,6 @@ def test_a_slow_call_commits_among_quick_ones_that_can_wait_for_it(think_s, clie
     assert results[0].attempts <= 4
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("clients", [1, 3, 24])
 @pytest.mark.parametrize(("kind", "pessimistic"), [("create", False), ("create", True), ("book_last", False)])
 def test_retries_that_no_longer_write_run_side_by_side(kind, pessimistic, clients):
@@ -122,7 +121,6 @@ def test_a_crowd_in_which_every_other_turn_is_unused_is_dismissed_only_once():
     assert max(result.attempts for result in results) == 3
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("clients", [1, 3])
 def test_orders_that_only_read_the_tax_recover_from_its_change(clients):
     orders = [Request("order", at / 10, 0.3, client=at % clients, pessimistic=True) for at in range(24)]
@@ -139,7 +137,6 @@ def test_a_crowd_at_one_field_does_not_stop_pessimistic_writers_of_another():
     assert max(result.attempts for result in results) == 2
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize(("kind", "wide"), [("add", "transfer"), ("book", "report")])
 def test_a_call_that_waits_behind_a_crowd_holds_up_nobody_at_its_other_turns(kind, wide):
     # These conflict with each other, so they queue too.

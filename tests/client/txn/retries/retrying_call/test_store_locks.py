@@ -44,7 +44,6 @@ async def test_a_client_waits_for_the_holder_in_another_client(sim):
     await sim.assert_nothing_is_left()
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("fate", ["killed", "lost", "stuck"])
 @in_simulation
 async def test_a_holder_that_is_gone_costs_at_most_the_time_of_its_lock(sim_with_deaths, fate):

@@ -35,7 +35,6 @@ def add_blocking(txn, guest, is_range):
     return count
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @CASES
 def test_threads(new_place, recorder, kind, clients, is_range):
     all_have_read, has_run = threading.Barrier(GUESTS, timeout=60), set()
@@ -63,7 +62,6 @@ def test_threads(new_place, recorder, kind, clients, is_range):
     assert recorder.methods().count("txn_turn") >= GUESTS // 2
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @CASES
 def test_tasks(new_place, recorder, kind, clients, is_range):
     all_have_read, has_run = asyncio.Barrier(GUESTS), set()

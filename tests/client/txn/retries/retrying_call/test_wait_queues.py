@@ -70,7 +70,6 @@ def test_endless_urgent_waiters_get_half_of_the_time(turns_s, urgent_s):
     assert 0 <= now - 2 * sum(turns_s[:-1]) < urgent_s
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("seed", range(6))
 @in_simulation
 async def test_transfers_between_few_rows_all_commit_with_tiny_limits(sim, monkeypatch, seed):

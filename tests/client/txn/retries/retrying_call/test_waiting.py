@@ -35,7 +35,6 @@ async def test_a_newcomer_stops_before_its_prewrite_and_waits_for_the_holder(sim
     await sim.assert_nothing_is_left()
 
 
-@pytest.mark.long(after=2)
 @each_work
 @pytest.mark.parametrize(
     "once",
@@ -239,7 +238,6 @@ async def assert_later_crowds_are_quick(sim, db, work):
     assert await sim.seconds_of(*(db.run(work, guest) for guest in range(24, 28))) < 4 * AT_ONCE_S
 
 
-@pytest.mark.long(after=1)
 @each_work
 @in_simulation
 async def test_a_stuck_holder_costs_the_others_about_a_second(sim, work):

@@ -13,7 +13,6 @@ from tests.support.earlier_tables import remove_schema
 from tests.support.table_parts import catalog_key_of
 
 
-@pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize("first", ["parent", "child", "earlier release", "earlier release with an empty child"])
 def test_the_first_write_makes_the_reference_of_an_empty_table_ready(db, first):
     users, posts = release("cascade")
@@ -32,7 +31,6 @@ def test_the_first_write_makes_the_reference_of_an_empty_table_ready(db, first):
     assert catalog(db, users).children == {posts.schema.place}
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("has_schema", [False, True])
 def test_a_write_stores_no_reference_for_a_table_with_rows(db, has_schema):
     earlier = release()[1]
@@ -45,7 +43,6 @@ def test_a_write_stores_no_reference_for_a_table_with_rows(db, has_schema):
     assert (states(db, posts), earlier.select().all(db)) == ({}, [Post(1, 7)])
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_release_without_the_reference_gets_it_from_the_catalog(db, migrations):
     deploy(db, migrations, release("cascade"))
     users, posts = release()
@@ -62,7 +59,6 @@ def test_a_table_without_references_has_none_in_its_catalog_row(db):
         assert (write_plan(txn, posts).links, write_plan(txn, users).children) == ((), frozenset())
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_link_follows_the_rename_of_its_field(db, migrations):
     @dataclasses.dataclass
     class Renamed:
@@ -82,7 +78,6 @@ def test_a_link_follows_the_rename_of_its_field(db, migrations):
     assert list(states(db, posts).values()) == [True]
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @each_pair(
     pytest.mark.parametrize("shards", [0, 3]),
     pytest.mark.parametrize(
@@ -119,7 +114,6 @@ def test_tables_that_refer_to_each_other_and_to_themselves(db):
     assert {place.name for place in catalog(db, second).children} == {"a", "b"}
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_parent_cannot_begin_to_expire(db):
     @dataclasses.dataclass
     class Expiring(User):
@@ -130,7 +124,6 @@ def test_a_parent_cannot_begin_to_expire(db):
         Table("user", Expiring, key="id", prefix=b"links/", expires="until").put(db, Expiring(1))
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_the_only_index_of_a_reference_cannot_be_dropped(db):
     posts = release("restrict")[1]
     posts.put(db, Post(1))
@@ -143,7 +136,6 @@ def test_the_only_index_of_a_reference_cannot_be_dropped(db):
     assert states(db, posts) == {"author": True}
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_class_without_the_field_keeps_the_reference(db):
     users, posts = release("restrict")
     users.put(db, User(1))

@@ -43,7 +43,6 @@ def test_a_reference_holds_for_all_releases_until_a_migration_removes_it(db, mig
     assert refuses_orphans(db, *old) == [False, False]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("on_delete", "error"), [(None, SchemaError), ("restrict", ReferenceViolation), ("set_null", SchemaError)]
 )
@@ -56,7 +55,6 @@ def test_a_release_without_the_stored_on_delete_is_refused(db, on_delete, error)
     assert release()[1].get(db, 1) == Post(1, 1)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_migration_finds_the_child_of_a_parent_that_was_deleted_before_it(db, migrations):
     filled(db, *release(index=[]))[0].delete(db, 2)
     users, posts = release("cascade")
@@ -67,7 +65,6 @@ def test_a_migration_finds_the_child_of_a_parent_that_was_deleted_before_it(db, 
     assert (users.delete(db, 1), posts.get(db, 1)) == (True, None)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_the_first_transaction_can_write_and_delete_in_both_tables(db):
     release()[0].put_many(db, [User(1), User(2)])
     users, posts = release("cascade")
@@ -92,7 +89,6 @@ def test_a_delete_whose_lease_ends_during_the_prewrite_does_not_wait_for_its_own
     assert (users.select().all(db), posts.select().all(db)) == ([User(1)], [Post(1, 1)])
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_cascade_leaves_a_restored_copy_alone(db, tmp_path):
     users, posts = filled(db, *release("cascade"))
     backup(db, tmp_path, kind="txn")

@@ -34,7 +34,6 @@ def test_new_tables_do_not_wait_for_each_other(first):
     simulated(test)
 
 
-@pytest.mark.long(after=1)
 @every_protocol
 def test_the_first_child_waits_until_the_writers_of_its_parent_know_it(options):
     async def test(rt, old, new):
@@ -54,7 +53,6 @@ def test_the_first_child_waits_until_the_writers_of_its_parent_know_it(options):
     simulated(test)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("pessimistic", [False, True])
 def test_the_first_child_misses_no_delete_of_a_writer_that_did_not_know_it(pessimistic):
     async def test(rt, old, new):
@@ -151,7 +149,6 @@ def test_writers_do_not_wait_while_apply_adds_a_link(migrations):
     simulated(test)
 
 
-@pytest.mark.long(after=1)
 @pytest.mark.parametrize("seed", [*seed_cases(13, in_ci=3), 30, 31, 32])
 def test_a_link_that_becomes_ready_under_slow_writers_has_no_orphans(migrations, seed):
     async def test(rt, old, new):

@@ -59,7 +59,6 @@ every_way = pytest.mark.parametrize("how", ["table", "range", "copy"])
 either_table = pytest.mark.parametrize("which", [0, 1], ids=["parent", "child"])
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @every_way
 @either_table
 def test_one_table_leaves_the_reference_unchecked_and_known(
@@ -74,7 +73,6 @@ def test_one_table_leaves_the_reference_unchecked_and_known(
     assert states(db, posts) == {"author": True}
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @every_way
 @either_table
 def test_an_interrupted_run_leaves_no_reference_ready(db, tables, tmp_path, other, how, which, monkeypatch):
@@ -121,7 +119,6 @@ def test_a_child_from_before_the_reference_leaves_the_list_of_its_parent(db, mig
     assert states(db, posts) == {"author": True}
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("options", [{}, {"prefix": b"links/"}, {"tables": ["user", "post"]}], ids=str)
 def test_both_tables_together_keep_the_reference(db, tables, tmp_path, other, options, caplog):
     db.run(lambda txn: txn.put(b"a neighbour", b"1"))

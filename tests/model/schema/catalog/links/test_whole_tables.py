@@ -23,7 +23,6 @@ def drop(db, table):
     return on_whole_table(table.schema, "drop", db, drop_table, inner_table(table))
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_an_adoption_keeps_the_reference_that_the_tables_began_with(db, migrations):
     tables = filled(db, *release("cascade"))
     deploy(db, migrations, tables)
@@ -31,7 +30,6 @@ def test_an_adoption_keeps_the_reference_that_the_tables_began_with(db, migratio
     assert migrations.make(tables, "nothing") is None
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_migration_stores_the_reference_of_an_empty_table(db, migrations):
     release()[0].put(db, User(1))
     tables = release("cascade")
@@ -76,7 +74,6 @@ def test_an_orphan_keeps_a_reference_from_becoming_ready(db, migrations, jobs):
     assert states(db, posts) == {"author": True}
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_check_of_a_reference_does_not_outlast_a_restore(db, migrations, monkeypatch):
     posts = filled(db, *release())[1]
     finish = LinkTransitions.finish
@@ -94,7 +91,6 @@ def test_a_check_of_a_reference_does_not_outlast_a_restore(db, migrations, monke
     assert not any(states(db, posts).values())
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_reference_moves_to_another_index(db, migrations):
     deploy(db, migrations, filled(db, *release("restrict")))
     users, posts = release("restrict", index=[Index("author", "title", name="titles")])
@@ -104,7 +100,6 @@ def test_a_reference_moves_to_another_index(db, migrations):
         users.delete(db, 1)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_reference_that_its_parent_has_lost_is_announced_again(db, migrations):
     users, posts = filled(db, *release("restrict"))
     row = dataclasses.replace(catalog(db, users), children=set())
@@ -113,7 +108,6 @@ def test_a_reference_that_its_parent_has_lost_is_announced_again(db, migrations)
     assert (states(db, posts), catalog(db, users).children) == ({"author": True}, {posts.schema.place})
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("on_delete", [None, "cascade"])
 def test_check_lists_orphans_and_leaves_them(db, migrations, on_delete):
     users, posts = filled(db, *release("cascade"))
@@ -148,7 +142,6 @@ def test_a_reflected_table_has_the_references_of_the_catalog(db):
     assert Table.reflect(db, "post", prefix=b"links/").description.refs == expected
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("is_reflected", [False, True])
 def test_a_table_is_dropped_only_if_no_other_row_refers_to_it(db, is_reflected):
     users, posts = filled(db, *release("cascade"))
@@ -160,7 +153,6 @@ def test_a_table_is_dropped_only_if_no_other_row_refers_to_it(db, is_reflected):
     assert (drop(db, parent), states(db, posts)) == (2, {})
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_dropped_child_leaves_the_list_of_its_parent(db):
     users, posts = filled(db, *release("restrict"))
     assert drop(db, Table.reflect(db, "post", prefix=b"links/")) == 3
@@ -169,7 +161,6 @@ def test_a_dropped_child_leaves_the_list_of_its_parent(db):
     assert states(db, posts) == {"author": True}
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_table_that_refers_to_itself_can_be_dropped(db):
     tree = Table("tree", Post, key="id", index=["author"], refs={"author": Ref("tree")})
     tree.put_many(db, [Post(1), Post(2, 1)])
@@ -177,7 +168,6 @@ def test_a_table_that_refers_to_itself_can_be_dropped(db):
     assert list(db.snapshot().scan()) == []
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("on_delete", [None, "cascade"])
 def test_a_table_is_truncated_only_if_no_other_row_refers_to_it(db, migrations, on_delete):
     filled(db, *release("cascade"))
@@ -191,7 +181,6 @@ def test_a_table_is_truncated_only_if_no_other_row_refers_to_it(db, migrations, 
     assert (users.truncate(db).rows, posts.truncate(db).rows, states(db, posts)) == (2, 1, {"author": True})
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("index", [("title", "author"), (Desc("title"), Desc("author"))], ids=["up", "down"])
 def test_a_reference_with_one_none_does_not_hold_its_parent(db, index):
     users = Table("user", User, key=("name", "id"), prefix=b"pairs/")
@@ -206,7 +195,6 @@ def test_a_reference_with_one_none_does_not_hold_its_parent(db, index):
     assert users.truncate(db).rows == 1
 
 
-@pytest.mark.long(after=2, on_tikv=True)
 @each_value(
     pytest.mark.parametrize("on_delete", ["restrict", "cascade", "set_null"]), only("place", "embedded", "served v2")
 )
@@ -237,7 +225,6 @@ ONE_ROOT = {
 }
 
 
-@pytest.mark.long(after=1)
 @each_pair(
     pytest.mark.parametrize("rule", ONE_ROOT),
     pytest.mark.parametrize("on_delete", ["restrict", "cascade", "set_null"]),
@@ -260,7 +247,6 @@ def test_a_managed_tree_cascades_if_a_row_may_neither_lack_a_parent_nor_be_its_o
     assert tree.select().count(db) == 0
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 def test_a_reference_to_itself_that_cannot_be_none_must_cascade_for_that(db, migrations):
     def tree(on_delete):
         return Table("tree", Node, key="id", index=["up"], refs={"up": Ref("tree", on_delete)})
