@@ -8,6 +8,8 @@ import pytest
 import pytikv
 from tests.jobs.orders import orders, some_orders
 
+pytestmark = pytest.mark.python_version
+
 pytest.importorskip("concurrent.interpreters")
 
 MESSAGE = "pytikv cannot run in an isolated subinterpreter"
