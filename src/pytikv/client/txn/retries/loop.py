@@ -20,7 +20,9 @@ async def run_retried[T](
     options: Callable[[], TxnOptions],
 ) -> T:
     """Await `fn(txn, *args)` in new transactions of a class until one commits, or `attempts` gives up."""
-    attempts.note_arguments(fn, args)
+    # The function of a one-line call is the library's own, and has made lists of the application's iterators.
+    if not attempts.is_one_line:
+        attempts.note_arguments(fn, args)
     try:
         attempts.enter()
         if not attempts.try_start(fn, args):
