@@ -57,7 +57,7 @@ def test_group_under_the_newest_id(monkeypatch):
 
 def test_group_that_may_commit_right_after_its_oldest_id(monkeypatch):
     change_joined_params(monkeypatch, lambda members: {"min_commit_ts": 0})
-    assert "this ended before" in first_problems(5, "keys and table", turn_delays=2.0)
+    assert "before the last of them began" in first_problems(0, "keys and table", turn_delays=2.0)
 
 
 def test_group_that_ignores_the_catalog_conditions(monkeypatch):

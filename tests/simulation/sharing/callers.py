@@ -72,6 +72,8 @@ class Call:
     priority: str = "normal"
     limit_s: float | None = None
     began: int | None = None
+    issued_ts: int = 0
+    """PD's newest timestamp when the call began, if it is known."""
     ended: int | None = None
     """None unless the outcome is known."""
     outcome: Outcome = Outcome.UNDETERMINED
@@ -95,6 +97,7 @@ class Calls:
     def __init__(self, moments: Iterator[int], numbers: Iterator[int]) -> None:
         self.by_number: dict[int, Call] = {}
         self.numbers = numbers
+        self.last_issued_ts: Callable[[], int | None] = lambda: None
         self._moments = moments
 
     def __iter__(self) -> Iterator[Call]:
@@ -106,7 +109,7 @@ class Calls:
     async def make(self, rt: SimRuntime, call: Call) -> None:
         """Make a call and record its end. Only errors that are not a TikvError are raised."""
         self.by_number[call.number] = call
-        call.began = self.moment()
+        call.began, call.issued_ts = self.moment(), self.last_issued_ts() or 0
         try:
             call.result = await call.send()
             call.outcome = Outcome.APPLIED

@@ -96,6 +96,10 @@ class Requests:
             self._run.problems.append(f"a prewrite has a key twice: {keys}")
         numbers = {number for mutation in request.mutations for number in self._check_write(request, mutation.value)}
         self.shared[WRITES] += len(numbers) > 1
+        # The store's max_ts nearly always hides a limit that is too low, so the versions would not show it.
+        issued_ts = max((self._run.calls.by_number[number].issued_ts for number in numbers), default=0)
+        if request.try_one_pc and max(request.min_commit_ts, request.start_version + 1) <= issued_ts:
+            self._run.problems.append(f"the calls {sorted(numbers)} may commit before the last of them began")
         if request.try_one_pc and self._run.outlasts_catalog(request):
             self._run.problems.append(f"the calls {sorted(numbers)} may commit after their catalog's lease has ended")
         if request.try_one_pc and self._rng.random() < self._run.options.fallback_share:

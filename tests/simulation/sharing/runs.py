@@ -259,6 +259,7 @@ class _TxnRun(_SharingRun, TxnRun):
     def __init__(self, seed: int, options: SharingOptions) -> None:
         super().__init__(seed, options)
         self.calls = Calls(self.history._clock, self.workload.elements)
+        self.calls.last_issued_ts = self.last_issued_ts
         self.work = OneLineCalls(options, self.calls, self.workload.registers)
         self._abandonments = options.abandonments
         self._is_changing_schema = False
