@@ -130,7 +130,8 @@ def fork():
         ("change.__code__ = (lambda row: 2).__code__", "change.__code__"),
         ("Rule.BY = 22", "Rule.BY"),
         ("Rule.__init__ = lambda self: None", "Rule.__init__"),
-        # The last function may get the address of the first.
+        # The last object may get the address of the first.
+        ("RATES = None\nRATES = {'a': 22}", "RATES"),
         ("def change(row): return 2\ndef change(row): return 3", "change"),
     ],
 )
@@ -143,7 +144,7 @@ def test_a_forked_worker_needs_no_source_of_what_it_has_inherited(
     else:
         imported(SOURCE, True)
     module = sys.modules["job_cell"]
-    exec("_i = 'a cell'\nclass Rule: BY = 1", vars(module))
+    exec("_i = 'a cell'\nRATES = {'a': 1}\nclass Rule: BY = 1", vars(module))
     # A pool forks its workers for its first task.
     CallerRelease([module.change])
     ask = fork()

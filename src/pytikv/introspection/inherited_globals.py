@@ -79,11 +79,7 @@ def _binding(value: object, earlier: _Binding | None) -> _Binding:
 
 def _identity_test(value: object) -> Callable[[object], bool]:
     """Return a function that recognizes an object. If possible, it does not keep the object alive."""
-    if type(value) in (list, dict, set):
-        # These have no weak references and may be large. Their contents can change unnoticed in any case.
-        kind, address = type(value), id(value)
-        return lambda other: type(other) is kind and id(other) == address
-    # Otherwise an address would not do, because a new object may get that of a deleted one.
+    # An address would not do, because a new object may get that of a deleted one.
     try:
         reference = weakref.ref(value)
     except TypeError:
