@@ -5,9 +5,10 @@ import inspect
 from pytikv.k8s import AsyncInformer, Informer
 
 
-def signatures(kind: type) -> dict[str, inspect.Signature]:
+def signatures(kind: type) -> dict[str, str]:
     methods = inspect.getmembers(kind, inspect.isfunction)
-    return {name: inspect.signature(method) for name, method in methods if not name.startswith("_")}
+    # Each class has its own type parameter, so only the texts can be equal.
+    return {name: str(inspect.signature(method)) for name, method in methods if not name.startswith("_")}
 
 
 def test_the_informers_have_the_same_methods() -> None:

@@ -104,10 +104,11 @@ def test_late_responses_after_a_pause_of_the_client_do_not_open_the_breaker() ->
 @given(st.randoms(use_true_random=True))
 def test_invariants_hold_for_any_order_of_events(rng: random.Random) -> None:
     """Whatever the order of calls, responses and clock jumps, probes are limited and the breaker can recover."""
-    breaker, now = new(), 0.0
+    breaker, now, latest = new(), 0.0, 0.0
     out: list[tuple[int, int]] = []  # calls without a response yet: ticket and epoch
     for _ in range(rng.randint(1, 80)):
         now += rng.choices([0.0, 0.01, 0.3, 1.0, 5.0, 40.0, 3600.0, -0.001, -30.0], [8, 8, 4, 2, 1, 1, 1, 1, 1])[0]
+        latest = max(latest, now)
         what = rng.choice(["ask", "ask", "ask", "good", "slow", "bad", "lost"])
         if what == "ask":
             before = breaker.state
@@ -132,7 +133,8 @@ def test_invariants_hold_for_any_order_of_events(rng: random.Random) -> None:
         breaker.is_refusing(now)
         assert breaker.retry_in_s(now) <= POLICY.open_cap_s * 1.2 + 1e-6
     # Successful probes close it from any state, after the longest wait plus the timeout of a probe.
-    now += POLICY.open_cap_s * 1.2 + 31
+    # The clock may have gone back since that probe began.
+    now = latest + POLICY.open_cap_s * 1.2 + 31
     for _ in range(POLICY.probes):
         if breaker.state != "closed":
             ticket = breaker.admit(now)

@@ -115,7 +115,7 @@ def test_an_unstable_store_is_avoided_longer_each_time(play):
     async def script(scene):
         policy = BreakerPolicy(window_s=1.0, min_calls=5, open_s=0.2, open_cap_s=8.0, probes=2)
         for breaker in (None, policy):
-            client = await scene.connect(breaker=breaker, timeout=0.4, rpc_timeout=0.2)
+            client = await scene.connect(breaker=breaker, timeout=0.4, rpc_timeout=0.2, share_requests=False)
             scene.fleet.heal()
             await client.with_options(timeout=10.0).put(b"a", b"1")
             waited[breaker], good = await flap(scene, client)

@@ -33,8 +33,17 @@ from typing import Final, NamedTuple
 
 from pytikv.client.connections import backoff
 from pytikv.client.connections.backoff import BackoffKind
-from pytikv.errors import InvalidArgument, Overloaded, RegionUnavailable, ServerError, TikvError, UnsupportedByServer
+from pytikv.errors import (
+    ConnectionFailed,
+    InvalidArgument,
+    Overloaded,
+    RegionUnavailable,
+    ServerError,
+    TikvError,
+    UnsupportedByServer,
+)
 from pytikv.proto import errorpb_pb2 as errorpb
+from pytikv.wire.errors import RpcError
 
 
 class Action(enum.Enum):
@@ -136,6 +145,13 @@ def classify(error: errorpb.Error) -> Verdict:
     if "invalid max_ts update" in message:
         return Verdict("invalid_max_ts", _MAX_TS, message)
     return Verdict("message", _UNKNOWN, message or "a region error of an unknown kind")
+
+
+def may_have_applied(failure: RpcError | ConnectionFailed | errorpb.Error | None) -> bool:
+    """Return False if the failure of an attempt is enough to prove that it has written nothing."""
+    if isinstance(failure, errorpb.Error):
+        return classify(failure).rule.may_have_applied
+    return isinstance(failure, RpcError) and not failure.not_processed
 
 
 def is_refusal(error: errorpb.Error, took_s: float, *, is_forwarded: bool, is_merged: bool = False) -> bool:

@@ -70,13 +70,6 @@ _RAW_WRITES: Final = (RAW_PUT, RAW_DELETE, RAW_BATCH_PUT, RAW_BATCH_DELETE, RAW_
 _MISMATCH: Final = ("tls", "protocol")
 
 
-def may_have_applied(failure: RpcError | ConnectionFailed | errorpb.Error | None) -> bool:
-    """Return False if the failure of an attempt is enough to prove that it has written nothing."""
-    if isinstance(failure, errorpb.Error):
-        return classify(failure).rule.may_have_applied
-    return isinstance(failure, RpcError) and not failure.not_processed
-
-
 def _decides_commit(request: Request) -> bool:
     return request.rpc in _MAY_COMMIT or request.call.ends_commit
 

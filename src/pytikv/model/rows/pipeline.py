@@ -115,7 +115,6 @@ class WritePipeline:
             await pipeline._read(write, phases, pending)
         if not write.rows:
             return []
-
         # So far, the phases were those of the last write. From here on, they are those of this transaction's plan.
         write.write_plan = catalog.known_write_plan(txn) or await catalog.write_plan(txn)
         expected, phases = phases, pipeline._phases_for(write.write_plan)
@@ -148,7 +147,6 @@ class WritePipeline:
         pending.decided.append(write)
         for follow in phases.follow:
             await follow(write, pending)
-
         # Only the outermost write applies the changes, so that a refusal in a cascade leaves none of them.
         if within is None:
             await pending.apply()

@@ -70,7 +70,7 @@ async def test_functions_may_wait_for_each_other_beyond_the_limit_and_the_timeou
 @in_simulation
 async def test_a_lasting_crowd_on_one_row_of_a_table_does_not_delay_its_other_rows(sim):
     row = dataclasses.make_dataclass("Item", [("id", int), ("sold", int)])
-    db, items = await sim.connect(timeout=0.2), Table("item", row, key="id")
+    db, items = await sim.connect(timeout=0.2, share_requests=False), Table("item", row, key="id")
     await items.put_many(db, [row(0, 0), row(1, 0)])
 
     def buy(id):

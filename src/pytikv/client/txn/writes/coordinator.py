@@ -57,8 +57,8 @@ from pytikv.client.txn.writes.plan import (
 from pytikv.client.txn.writes.prewrite import MustWithdraw, settle_locks
 from pytikv.client.txn.writes.retry_locks import HeldKeys
 from pytikv.client.txn.writes.shared_commits import Member, SharedCommits
-from pytikv.errors import AssertionFailed, KeyExists, Outcome, TikvError, WriteConflict, format_key
-from pytikv.observe.telemetry import current_record
+from pytikv.errors import AssertionFailed, CommitUndetermined, KeyExists, Outcome, TikvError, WriteConflict, format_key
+from pytikv.observe.telemetry import current_record, status_of
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import Timestamp
 
@@ -218,21 +218,17 @@ class CommitCoordinator:
         result: Timestamp | FailedAttempt | None = None
         region = fast.write_region(mutations[0][0], mutations[-1][0] + b"\x00")
         if region is not None:
-            began = backend.rt.now()
-            if plan.size <= MAX_SHARED_BYTES and self.writes.has_partners():
-                result = await self._commit_shared(fast, region, Member(params, plan, end))
-            if result is None:
-                request = prewrite_request(params, mutations, len(mutations))
-                # This outcome stays if the commit is cancelled.
-                self.outcome = _UNDETERMINED
-                try:
-                    result = await fast.prewrite_once(region, request, options._write_context, end)
-                except BaseException as error:
-                    await self._end_after(error, self._optimistic_committer(params, plan, None))
-                    raise
+            record, began = current_record(), backend.rt.now()
+            try:
+                result = await self._attempt(fast, region, params, plan, end)
+            except BaseException as error:
+                if record is not None:
+                    cause = error.__cause__ if isinstance(error, CommitUndetermined) else None
+                    record.step("phase", "prewrite", began, backend.rt.now(), status_of(cause or error))
+                raise
             if isinstance(result, Timestamp):
                 self.outcome, self.commit_ts = _APPLIED, result
-                if (record := current_record()) is not None:
+                if record is not None:
                     record.step("phase", "prewrite", began, backend.rt.now())
                 return None
 
@@ -241,26 +237,36 @@ class CommitCoordinator:
         call.handed_over = result
         return committer, call
 
-    async def _commit_shared(self, fast: FastWrites, region: Any, member: Member) -> Timestamp | None:
-        """Commit in a request with other one-line writes. Return None if this transaction must commit alone."""
-        backend, options = self.writes.backend, self.options
-        partners = fast.write_partners(region, options._write_context)
-        if partners is None:
-            return None
-        try:
-            await SharedCommits.of(backend).commit(backend, options, region, partners, member)
-        finally:
-            if (group := member.group) is not None:
-                self.outcome, self.commit_ts = group.outcome, group.commit_ts
-                self.own_id = Timestamp(group.params.start_ts)
-        return self.commit_ts
+    async def _attempt(
+        self, fast: FastWrites, region: Any, params: CommitParams, plan: CommitPlan, end: float
+    ) -> Timestamp | FailedAttempt | None:
+        """Send the 1PC request, with those of other one-line writes if possible; see `FastWrites.prewrite_once`."""
+        backend, context = self.writes.backend, self.options._write_context
+        may_share = plan.size <= MAX_SHARED_BYTES and self.writes.has_partners()
+        if may_share and (partners := fast.write_partners(region, context)) is not None:
+            member = Member(params, plan, end)
+            try:
+                await SharedCommits.of(backend).commit(backend, self.options, region, partners, member)
+            finally:
+                if (group := member.group) is not None:
+                    self.outcome, self.commit_ts = group.outcome, group.commit_ts
+                    self.own_id = Timestamp(group.params.start_ts)
+            if self.commit_ts is not None:
+                return self.commit_ts
 
-    async def _end_after(self, error: BaseException, committer: Committer) -> None:
-        """Determine the outcome after `error` has ended the first request. Raises CommitUndetermined."""
-        committer.is_in_doubt = not isinstance(error, TikvError) or error.outcome is not _NOT_APPLIED
-        if not committer.is_in_doubt:
-            self.outcome = _NOT_APPLIED
-        await committer.end_after(error, None)
+        request = prewrite_request(params, plan.mutations, len(plan.mutations))
+        # This outcome stays if the commit is cancelled.
+        self.outcome = _UNDETERMINED
+        try:
+            return await fast.prewrite_once(region, request, context, end)
+        except BaseException as error:
+            committer = self._optimistic_committer(params, plan, None)
+            if isinstance(error, TikvError) and error.outcome is _NOT_APPLIED:
+                self.outcome = _NOT_APPLIED
+            else:
+                committer.is_in_doubt = True
+            await committer.end_after(error, None)
+            raise
 
     async def _first_committer(self, check: ReadCheck | None, call: Call) -> Committer | None:
         """Return the committer, or None if there is nothing to commit."""

@@ -25,8 +25,8 @@ from typing import Any, Final
 from pytikv.calls.current import forget_ambient, on_behalf
 from pytikv.calls.outcome import uncounted
 from pytikv.client.connections.rpcs import KV_PREWRITE
+from pytikv.client.regions.errors import may_have_applied
 from pytikv.client.requests.call import FailedAttempt, response_in
-from pytikv.client.requests.failures import may_have_applied
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.options import TxnOptions
