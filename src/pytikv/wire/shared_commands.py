@@ -8,10 +8,13 @@ This module only keeps the books. `client.requests.shared_requests` knows the me
 """
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
-from typing import Any, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 
 from pytikv.wire.errors import RpcError
 from pytikv.wire.progress import Leeway
+
+_LEAST_SHARE: Final = 8
+"""A batch needs one in so many of the queued commands. Among scattered keys, a chance pair costs more than it saves."""
 
 
 class Batch(NamedTuple):
@@ -23,11 +26,14 @@ class Batch(NamedTuple):
     """Returns the response for each member. None: the batch has had no effect on it, so it must be sent alone."""
 
 
-type Join = Callable[[Sequence[bytes]], Batch]
-"""Makes a batch of requests. The first has the latest deadline."""
+type Join = Callable[[bytes, Sequence[bytes], Sequence[Any]], Batch]
+"""Makes a batch from the request with the latest deadline, and the keys and values of all members."""
 
-type Partners = tuple[Join, Hashable, bytes | None]
-"""How a command is joined, a value that all members of a batch have in common, and the key that it writes, if any."""
+type Kind = tuple[Join, Hashable]
+"""How a command is joined, and those of its options that all members of a batch have in common."""
+
+type Partners = tuple[Kind, bytes, bytes, bytes | None]
+"""A command's kind, its context without time limit and trace, its key, and the value that it writes, if any."""
 
 type Queued = tuple[bytes, bytes]
 """A command that is not sent yet: the bytes before its request, and the request."""
@@ -92,14 +98,14 @@ def grouped(idents: Iterable[bytes], partners: Mapping[bytes, Partners]) -> list
             barriers += 1
             groups[ident] = [ident]
             continue
-        join, common, key = partners[ident]
-        if key is None:
-            groups.setdefault((join, common), []).append(ident)
+        kind, context, key, value = partners[ident]
+        if value is None:
+            groups.setdefault((kind, context), []).append(ident)
         elif key in written:
             groups[ident] = [ident]
         else:
             written.add(key)
-            groups.setdefault((join, common, barriers), []).append(ident)
+            groups.setdefault((kind, context, barriers), []).append(ident)
     return list(groups.values())
 
 
@@ -107,16 +113,19 @@ def share(stream: Commands, partners: Mapping[bytes, Partners]) -> None:
     """Replace the queued commands by batches where possible. `partners` has the ids of those that may share."""
     queued, pending = stream.queued, stream.pending
     groups = grouped(queued, partners)
-    if len(groups) == len(queued):
+    least = max(2, len(queued) // _LEAST_SHARE)
+    if max(map(len, groups), default=0) < least:
         return
     stream.queued = {}
     for idents in groups:
-        if len(idents) == 1:
-            stream.queued[idents[0]] = queued[idents[0]]
+        commands = {ident: queued[ident] for ident in idents}
+        if len(idents) < least:
+            stream.queued |= commands
             continue
-        latest = max(idents, key=lambda ident: pending[ident][2])
-        commands = {ident: queued[ident] for ident in (latest, *idents)}
-        join = partners[latest][0]
-        batch = join([request for _, request in commands.values()])
+        kinds, _, keys, values = zip(*map(partners.__getitem__, idents), strict=True)
+        deadlines = [pending[ident][2] for ident in idents]
+        latest = idents[deadlines.index(max(deadlines))]
+        join = kinds[0][0]
+        batch = join(queued[latest][1], keys, values)
         _, _, deadline, leeway = pending[latest]
         stream.submit(batch.slot, batch.request, _Members(stream, batch, commands), deadline, leeway)

@@ -52,6 +52,14 @@ async def test_puts_and_gets_take_one_request_each(sim, tap):
 
 
 @in_simulation
+async def test_a_pair_among_many_other_requests_is_not_joined(sim, tap):
+    kv = await raw(sim, tap)
+    others = [kv.with_options(request_source=f"source {number}").get(b"a") for number in range(22)]
+    await sim.rt.gather(kv.get(b"a"), kv.get(b"b"), *others)
+    assert tap.names() == {"RawGet": 24}
+
+
+@in_simulation
 async def test_puts_keep_their_options(sim, tap):
     kv = await raw(sim, tap)
     quick = kv.with_options(atomic=False)

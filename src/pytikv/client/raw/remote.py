@@ -63,7 +63,7 @@ class RemoteRaw(RemoteView):
         self._checked_size = checked_size(config)
         self._cf = config.cf.encode()
         self._get_size = PageSize(config.batch_keys, config.batch_keys)
-        self._get_partners = (join_raw_gets, self._cf, None) if self.shares_requests else None
+        self._get_kind = (join_raw_gets, self._cf) if self.shares_requests else None
 
     @property
     def txn_backend(self) -> TxnBackend:
@@ -92,8 +92,7 @@ class RemoteRaw(RemoteView):
     def get(self, key: bytes) -> Coroutine[Any, Any, bytes | None]:
         key = self._prefix + key
         body = encode_get(key, self._cf)
-        at_leader, partners = self._reads_at_leader, self._get_partners
-        return self._send(rpcs.RAW_GET, key, body, _read_get, at_leader=at_leader, partners=partners)
+        return self._send(rpcs.RAW_GET, key, body, _read_get, at_leader=self._reads_at_leader, kind=self._get_kind)
 
     def put(self, key: bytes, value: bytes, ttl: int) -> Coroutine[Any, Any, None]:
         if self._cf:
@@ -102,8 +101,8 @@ class RemoteRaw(RemoteView):
         is_atomic = self.config.atomic
         body = encode_put(key, value, ttl, is_atomic, self._cf)
         may_share = self.shares_requests and len(body) <= MAX_SHARED_BYTES
-        partners = (join_raw_puts, (self._cf, is_atomic, ttl), key) if may_share else None
-        return self._send(rpcs.RAW_PUT, key, body, _read_put, partners=partners)
+        kind = (join_raw_puts, (self._cf, is_atomic, ttl)) if may_share else None
+        return self._send(rpcs.RAW_PUT, key, body, _read_put, kind=kind, value=value)
 
     def delete(self, key: bytes) -> Coroutine[Any, Any, None]:
         if self._cf:

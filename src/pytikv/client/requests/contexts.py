@@ -84,11 +84,10 @@ class ContextMaker:
     def __init__(self, config: ClientConfig, codec: KeyCodec, cluster_id: int, usual_s: float | None = None) -> None:
         self.usual_s = rpc_timeout_s(config) if usual_s is None else usual_s
         """The time limit in the cached contexts."""
-        self.options = encode_options(config, codec, cluster_id)
-        """The serialized fields that follow from the client's options."""
-        self._head_key = b"head" + self.options
+        self._options = encode_options(config, codec, cluster_id)
+        self._head_key = b"head" + self._options
         self._usual = _MAX_EXECUTION_MS + varint(max(1, int(self.usual_s * 1000)))
-        self.key = self.options + self._usual
+        self.key = self._options + self._usual
         """The key of these options in the caches of routes, for requests to the leader."""
 
     def kept(self, region: Region, route: Route, extra: bytes = b"") -> bytes:
@@ -97,7 +96,7 @@ class ContextMaker:
         context = route.contexts.get(key)
         if context is not None:
             return context
-        context = context_field(_encode_place(region, route.peer) + self.options + self._usual + extra)
+        context = context_field(_encode_place(region, route.peer) + self._options + self._usual + extra)
         return self._put(route, key, context)
 
     @staticmethod
@@ -130,12 +129,12 @@ class ContextMaker:
     def _head(self, region: Region, route: Route) -> bytes:
         head = route.contexts.get(self._head_key)
         if head is None:
-            head = self._put(route, self._head_key, _encode_place(region, route.peer) + self.options)
+            head = self._put(route, self._head_key, _encode_place(region, route.peer) + self._options)
         return head
 
     def make_for_store(self, seconds: float, *, is_retry: bool, whose: CallContext | None = None) -> bytes:
         """Return the context field of a request to a whole store."""
-        return context_field(self.options + self._changing(seconds, is_retry) + (whose.fields if whose else b""))
+        return context_field(self._options + self._changing(seconds, is_retry) + (whose.fields if whose else b""))
 
     @staticmethod
     def _changing(seconds: float, is_retry: bool) -> bytes:

@@ -13,7 +13,7 @@ own request with metadata.
 Only the fast path shares requests among concurrent calls (`shared_requests`). A call that has failed goes on alone.
 """
 
-from collections.abc import Callable, Coroutine, Hashable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from functools import cached_property
 from typing import Any, Final, overload
 
@@ -22,7 +22,7 @@ from pytikv.calls.current import Ambient, current_context, end_of_call, stored_a
 from pytikv.client.connections.backoff import TIKV_RPC
 from pytikv.client.connections.middleware import AnyChannel, AnyPool
 from pytikv.client.connections.rpcs import Rpc
-from pytikv.client.regions.cache import CachedRegion, Route
+from pytikv.client.regions.cache import CachedRegion
 from pytikv.client.requests.background_limits import current_limits
 from pytikv.client.requests.by_region import RegionMap
 from pytikv.client.requests.call import Call, FailedAttempt, RegionStale, RpcResult, response_in
@@ -38,7 +38,7 @@ from pytikv.observe.state import ClusterStats
 from pytikv.rt.tracebacks import to_keep
 from pytikv.settings.client_config import ClientConfig
 from pytikv.wire.errors import RpcError
-from pytikv.wire.shared_commands import Partners
+from pytikv.wire.shared_commands import Kind
 
 _NOTHING: Final = Ambient()
 
@@ -148,7 +148,8 @@ class RemoteView:
         extra: Extra = ...,
         *,
         at_leader: bool = ...,
-        partners: Partners | None = ...,
+        kind: Kind | None = ...,
+        value: bytes | None = ...,
     ) -> T: ...
     @overload
     async def _send[T](
@@ -173,14 +174,15 @@ class RemoteView:
         at_leader: bool = True,
         is_scan: bool = False,
         end: float = 0.0,
-        partners: Partners | None = None,
+        kind: Kind | None = None,
+        value: bytes | None = None,
     ) -> T | Call:
         """Send a command, and return what `read` makes of the response. Raises the TikvError that ends the call.
 
         `to` is the command's only key, or a region from `_fast_region`. Several keys may have to be divided after a
         failure, so then the result is a `Call`, with which the caller sends the same request through the sender.
         `at_leader`: whether to ask the leader first. `end`: the deadline of a call that has begun earlier.
-        `partners`: given if the command may share a request. Its route and context are added here.
+        `kind`: given if a command for one key may share a request. `value`: what that command writes.
         """
         now = self._now()
         region: CachedRegion | None = None
@@ -198,15 +200,15 @@ class RemoteView:
                 context = route.contexts.get(contexts.key) if extra is NO_EXTRA else None
                 if context is None:
                     context = contexts.kept(region.meta, route, extra.fields)
+                common = context
             else:
                 end = end or end_of_call(now, self.config)
                 context, deadline = self._ambient_context(region, now, end, extra, is_scan)
+                common = b"" if kind is None else self._common_context(region, extra)
             if context:
                 result: RpcResult
                 way = route.store.way
-                if partners is not None:
-                    join, options, written = partners
-                    partners = join, (options, self._sharing_key(route, extra)), written
+                partners: Any = None if kind is None else (kind, common, to, value)
                 try:
                     channel = await self._channel(way, deadline)
                     result = await channel.batch(rpc.slot, context + body, deadline, (now, end), partners)
@@ -225,11 +227,11 @@ class RemoteView:
                 failed = FailedAttempt(region, (route.peer, result), self._now() - now, way)
         return await self._hand_over(rpc, to, body, read, extra, self._call(now, failed))
 
-    def _sharing_key(self, route: Route, extra: Extra) -> Hashable:
-        """Return a value that is equal for requests whose contexts differ only in their time limits and traces."""
+    def _common_context(self, region: CachedRegion, extra: Extra) -> bytes:
+        """Return the context that a request would have without the deadline and the trace of its call."""
         whose = current_context()
-        fields = b"" if whose is None else whose.untraced_fields
-        return route, self._contexts.options, extra.fields, fields
+        fields = extra.fields if whose is None else whose.untraced_fields + extra.fields
+        return self._contexts.kept(region.meta, region.leader, fields)
 
     async def _send_scan(self, rpc: Rpc, region: CachedRegion, body: bytes, extra: Extra = NO_EXTRA) -> bytes | Call:
         """Like `_send` for a scan, which may outlast `rpc_timeout` as long as its store leads the region."""

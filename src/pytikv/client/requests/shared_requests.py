@@ -2,8 +2,8 @@
 
     RawGet -> RawBatchGet        RawPut -> RawBatchPut        KvGet at one timestamp -> KvBatchGet
 
-`wire.shared_commands` calls these functions with requests whose region, context and options are equal, apart from the
-time limit and the trace. The batch has the context of the first request.
+`wire.shared_commands` joins requests whose region, context and options are equal, apart from the time limit and the
+trace. The batch has the context and the options of one of them.
 
 A region error concerns all members alike, so each gets it, and continues by itself. Any other refusal may be due to one
 key. Then the members that it may concern are sent alone, so that no caller gets the error of another.
@@ -17,7 +17,7 @@ from google.protobuf.message import DecodeError
 
 from pytikv.client.connections.rpcs import KV_BATCH_GET, RAW_BATCH_GET, RAW_BATCH_PUT, REGION_ERROR, Rpc
 from pytikv.client.regions.store_errors import may_have_applied
-from pytikv.codec.hot_raw import encode_found
+from pytikv.codec.hot_raw import encode_found, encode_pairs
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.wire.shared_commands import Batch
 
@@ -25,36 +25,28 @@ MAX_SHARED_BYTES: Final = 4 << 10
 """A larger write goes alone. It would save little, and delay the others."""
 
 
-def join_raw_gets(requests: Sequence[bytes]) -> Batch:
+def join_raw_gets(request: bytes, keys: Sequence[bytes], _: Sequence[None]) -> Batch:
     """Return the batch for RawGet requests."""
-    gets = list(map(kvrpcpb.RawGetRequest.FromString, requests))
-    keys = [get.key for get in gets]
-    batch = kvrpcpb.RawBatchGetRequest(context=gets[0].context, keys=dict.fromkeys(keys), cf=gets[0].cf)
-    split = partial(_split_reads, RAW_BATCH_GET, keys)
-    return Batch(RAW_BATCH_GET.slot, batch.SerializeToString(), split)
+    get = kvrpcpb.RawGetRequest.FromString(request)
+    batch = kvrpcpb.RawBatchGetRequest(context=get.context, keys=dict.fromkeys(keys), cf=get.cf)
+    return Batch(RAW_BATCH_GET.slot, batch.SerializeToString(), partial(_split_reads, RAW_BATCH_GET, keys))
 
 
-def join_gets(requests: Sequence[bytes]) -> Batch:
+def join_gets(request: bytes, keys: Sequence[bytes], _: Sequence[None]) -> Batch:
     """Return the batch for KvGet requests at one timestamp."""
-    gets = list(map(kvrpcpb.GetRequest.FromString, requests))
-    keys = [get.key for get in gets]
-    batch = kvrpcpb.BatchGetRequest(context=gets[0].context, keys=dict.fromkeys(keys), version=gets[0].version)
-    split = partial(_split_reads, KV_BATCH_GET, keys)
-    return Batch(KV_BATCH_GET.slot, batch.SerializeToString(), split)
+    get = kvrpcpb.GetRequest.FromString(request)
+    batch = kvrpcpb.BatchGetRequest(context=get.context, keys=dict.fromkeys(keys), version=get.version)
+    return Batch(KV_BATCH_GET.slot, batch.SerializeToString(), partial(_split_reads, KV_BATCH_GET, keys))
 
 
-def join_raw_puts(requests: Sequence[bytes]) -> Batch:
+def join_raw_puts(request: bytes, keys: Sequence[bytes], values: Sequence[bytes]) -> Batch:
     """Return the batch for RawPut requests with distinct keys."""
-    puts = list(map(kvrpcpb.RawPutRequest.FromString, requests))
-    first = puts[0]
-    batch = kvrpcpb.RawBatchPutRequest(context=first.context, cf=first.cf, for_cas=first.for_cas)
-    for put in puts:
-        pair = batch.pairs.add()
-        pair.key = put.key
-        pair.value = put.value
-    if first.ttl:
-        batch.ttls.extend([first.ttl] * len(puts))
-    return Batch(RAW_BATCH_PUT.slot, batch.SerializeToString(), partial(_split_puts, len(puts)))
+    put = kvrpcpb.RawPutRequest.FromString(request)
+    rest = kvrpcpb.RawBatchPutRequest(context=put.context, cf=put.cf, for_cas=put.for_cas)
+    if put.ttl:
+        rest.ttls.extend([put.ttl] * len(keys))
+    batch = rest.SerializeToString() + encode_pairs(keys, values)
+    return Batch(RAW_BATCH_PUT.slot, batch, partial(_split_puts, len(keys)))
 
 
 def _split_reads(rpc: Rpc, keys: Sequence[bytes], data: bytes) -> Sequence[bytes | None]:

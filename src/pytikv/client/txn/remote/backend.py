@@ -171,9 +171,8 @@ class RemoteTxn(RemoteView):
         if call is None:
             # A batch treats locks differently at the latest timestamp, and returns no commit timestamps.
             may_share = self.shares_requests and version != MAX_TIMESTAMP and not need_commit_ts
-            partners = (join_gets, version, None) if may_share else None
-            at_leader = self._is_at_leader(extra)
-            return await self._send(rpcs.KV_GET, key, body, read, extra, at_leader=at_leader, partners=partners)
+            kind = (join_gets, version) if may_share else None
+            return await self._send(rpcs.KV_GET, key, body, read, extra, at_leader=self._is_at_leader(extra), kind=kind)
         return read(await self._send_with_care(rpcs.KV_GET, key, body, call, extra))
 
     def fast_region(self, start_key: bytes, end_key: bytes, context: RequestContext) -> Any:
@@ -246,7 +245,7 @@ class RemoteTxn(RemoteView):
             return None
         extra = NO_EXTRA if context is DEFAULT_CONTEXT else self._extra(context)
         # A group's attempts have the time limit of its first member.
-        return self._sharing_key(region.leader, extra), self.config.rpc_timeout
+        return self._common_context(region, extra), self.config.rpc_timeout
 
     def can_send_at_once(self, region: Any) -> bool:
         store, guards = region.leader.store, self._cluster.guards
