@@ -370,7 +370,7 @@ class Model:
 
 class _Pd:
     cluster_id = 42
-    tso = SimpleNamespace(get=None, low_resolution=None, validate_read_ts=None)
+    tso = SimpleNamespace(get=None, get_shared=None, low_resolution=None, validate_read_ts=None)
 
     def __init__(self, model: Model) -> None:
         self.model = model

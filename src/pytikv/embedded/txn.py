@@ -120,6 +120,9 @@ class EmbeddedPd(EmbeddedView):
             # The oracle must write its limit to disk first.
             return await self.rt.run_blocking(self._pd.get_ts)
 
+    async def read_timestamp(self, deadline: float) -> Timestamp:
+        return await self.timestamp(deadline)
+
     async def low_resolution_timestamp(self, max_age_s: float, deadline: float) -> Timestamp:
         """Return a new timestamp, because the oracle is in the process."""
         return await self.timestamp(deadline)

@@ -143,6 +143,11 @@ class TsoClient:
             else:
                 await backoffer.backoff(kind or backoff.PD_RPC, cause)
 
+    async def get_shared(self, deadline: float) -> Timestamp:
+        """Like `get`, but all callers that one response serves get its last timestamp."""
+        await self.get(deadline)
+        return self._latest[0]
+
     async def low_resolution(self, max_age_s: float, deadline: float) -> Timestamp:
         """Return a timestamp that is at most `max_age_s` old, if possible from memory."""
         notice_fork()

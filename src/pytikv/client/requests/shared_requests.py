@@ -18,6 +18,7 @@ from google.protobuf.message import DecodeError
 from pytikv.client.connections.rpcs import KV_BATCH_GET, RAW_BATCH_GET, RAW_BATCH_PUT, REGION_ERROR, Rpc
 from pytikv.client.regions.store_errors import may_have_applied
 from pytikv.codec.hot_raw import encode_found, encode_pairs
+from pytikv.observe.telemetry import sinks
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.wire.shared_commands import Batch
 
@@ -64,7 +65,7 @@ def _split_reads(rpc: Rpc, keys: Sequence[bytes], data: bytes) -> Sequence[bytes
 
     # Profiles and traces need the store's time for each member.
     details = b""
-    if rpc is KV_BATCH_GET and response.HasField("exec_details_v2"):
+    if rpc is KV_BATCH_GET and sinks():
         details = kvrpcpb.GetResponse(exec_details_v2=response.exec_details_v2).SerializeToString()
     found: dict[bytes, bytes | None] = dict.fromkeys(keys, encode_found(None) + details)
     for pair in response.pairs:

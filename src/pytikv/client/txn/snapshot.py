@@ -6,7 +6,6 @@ With isolation `RC` and no given timestamp, each read fetches its own instead.
 `reads.snapshot_reader` reads keys, and `reads.scan` reads ranges.
 """
 
-import math
 from collections.abc import Coroutine, Generator, Iterable, Sequence
 from typing import Any
 
@@ -115,11 +114,8 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
         deadline = end_of_call(self._begun_s, self._backend.config)
         ts = self._ts
         if ts is None:
-            ts = await self._backend.timestamp(deadline)
-            if self._is_one_line and self._backend.fast_writes is not None and self._backend.config.share_requests:
-                # The last timestamp in PD's response is as valid as this one, and reads at it can share a request.
-                ts = await self._backend.low_resolution_timestamp(math.inf, deadline)
-            self._last_ts = ts
+            fetch = self._backend.read_timestamp if self._is_one_line else self._backend.timestamp
+            ts = self._last_ts = await fetch(deadline)
         else:
             refuse_unix_time(ts, self._backend.rt.time())
             await self._backend.validate_read_ts(ts, deadline)

@@ -67,6 +67,8 @@ class ThreeStores:
         """Return a timestamp, like PD."""
         return self.store.now_ts()
 
+    get_shared = None
+
     async def low_resolution(self, max_age_s: float, deadline: float) -> Timestamp:
         return self.store.now_ts()
 

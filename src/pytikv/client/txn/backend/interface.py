@@ -152,6 +152,10 @@ class TxnBackend(Backend, Protocol):
         """Return a new timestamp from PD. Raises ConnectionFailed, ServerError."""
         ...
 
+    async def read_timestamp(self, deadline: float) -> Timestamp:
+        """Like `timestamp`, but concurrent callers may get the same one, so that their reads can share a request."""
+        ...
+
     async def low_resolution_timestamp(self, max_age_s: float, deadline: float) -> Timestamp:
         """Return a timestamp that is at most `max_age_s` old."""
         ...

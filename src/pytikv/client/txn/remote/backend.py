@@ -110,6 +110,7 @@ class RemoteTxn(RemoteView):
         self.pieces = self._map.pieces
         self.first_piece = functools.partial(first_piece, self._map)
         self.timestamp = cluster.pd.tso.get
+        self.read_timestamp = cluster.pd.tso.get_shared if self.shares_requests else cluster.pd.tso.get
         self.low_resolution_timestamp = cluster.pd.tso.low_resolution
         self.validate_read_ts = cluster.pd.tso.validate_read_ts
         self._gc = gc = PdGc(cluster.pd, codec.keyspace_id)
