@@ -42,7 +42,8 @@ _ADVICE: Final = (
 _OTHER_SOURCE: Final = "a worker has another version of module {} than the caller: " + _ADVICE
 _UNKNOWN_SOURCE: Final = (
     "a worker may have another version of module {0} than the caller, because {1} does not know which source it has "
-    "loaded: restart {1}. If that does not help, let it run `from pytikv.model import Table` before it imports {0}"
+    "loaded: restart {1}, or call `importlib.reload({0})` there. If a restart does not help, let it run "
+    "`from pytikv.model import Table` before it imports {0}"
 )
 _NO_SOURCE: Final = (
     "a worker may have another version of module {} than the caller, and there is no file to compare: move the job's "
