@@ -215,7 +215,7 @@ class CommitCoordinator:
         except TikvError as error:
             error.outcome = _NOT_APPLIED
             raise
-        result: Timestamp | FailedAttempt | None = None
+        attempt: FailedAttempt | None = None
         region = fast.write_region(mutations[0][0], mutations[-1][0] + b"\x00")
         if region is not None:
             record, began = current_record(), backend.rt.now()
@@ -231,10 +231,11 @@ class CommitCoordinator:
                 if record is not None:
                     record.step("phase", "prewrite", began, backend.rt.now())
                 return None
+            attempt = result
 
         committer, call = self._optimistic_committer(params, plan, None), backend.call(end)
         committer.is_prepared = True
-        call.handed_over = result
+        call.handed_over = attempt
         return committer, call
 
     async def _attempt(
