@@ -196,21 +196,3 @@ def test_a_backfill_need_not_know_a_nested_field_that_is_about_to_be_dropped(fol
     folder.write(3, "", 'Backfill("guest", book)', f"def book(row): return {{'room': {value!r}}}")
     folder.apply(db, stopped=True)
     assert json.dumps(rows(db, "guest")[0]["room"], sort_keys=True) == json.dumps(value, sort_keys=True)
-
-
-@dataclasses.dataclass
-class Suite:
-    floor: int
-    wing: str = "east"
-
-
-@pytest.mark.parametrize("fill", ["", ', fill="old"'])
-def test_nor_need_it_know_such_a_field_that_has_a_default(folder, db, fill):
-    guests = Table("guest", record("Guest", id=int, room=Suite | None), key="id")
-    folder.make([guests], "initial")
-    folder.apply(db)
-    guests.put(db, guests.cls(id=1, room=None))
-    folder.write(2, "", f'DropField("guest", "room.wing"{fill})')
-    folder.write(3, "", 'Backfill("guest", book)', "def book(row): return {'room': {'floor': 2}}")
-    folder.apply(db, stopped=True)
-    assert rows(db, "guest")[0]["room"] == {"floor": 2}

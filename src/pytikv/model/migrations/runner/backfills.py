@@ -31,7 +31,7 @@ from pytikv.model.queries.writing.stepwise import StepwiseChange
 from pytikv.model.records.kinds.protobuf.dicts import dict_of, with_messages
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.schema.catalog.transitions import is_empty
-from pytikv.model.schema.definition.fields import Field, Record, definitions_in
+from pytikv.model.schema.definition.fields import Record, definitions_in
 from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.schema.definition.stored_description import checksum
 from pytikv.model.schema.definition.types import ANY, Type, arms_of, inner_types, kind_of, record_name
@@ -54,19 +54,14 @@ def _copied(value: Any) -> Any:
     return kind(map(_copied, value)) if kind in (list, tuple, set) else value
 
 
-def _fill_of(field: Field) -> tuple[Any, ...]:
-    """Return, in a tuple, what a record gets for a field that is about to be dropped. Empty for other fields."""
-    return field.fill or (field.missing if field.is_dropping else ())
-
-
 def _has_fills(type_: Type) -> bool:
-    return any(_fill_of(field) for arm in definitions_in(type_).values() for field in Record.of(arm).fields.values())
+    return any(field.fill for arm in definitions_in(type_).values() for field in Record.of(arm).fields.values())
 
 
 def _with_fills(type_: Type, value: Any, scope: Scope) -> Any:
     """Complete `value`, the result of a backfill function, with the nested fields that are about to be dropped.
 
-    The function does not know these fields, but the old release still has them. Each gets its `fill` or default.
+    The function does not know these fields, but the old release still requires them. They get their `fill` values.
     `scope` has the enclosing records, to which a recursive type refers.
     """
     if isinstance(value, dict):
@@ -95,7 +90,8 @@ def _with_fills(type_: Type, value: Any, scope: Scope) -> Any:
 def _record_with_fills(definition: Type, members: dict[str, Any], scope: Scope) -> dict[str, Any]:
     scope = {**scope, record_name(definition): definition}
     fields = Record.of(definition).fields.values()
-    fills = {one.name: typed(one.type, fill) for one in fields for fill in _fill_of(one)}
+    # A field with a default gets no fill, which would replace a stored value that the old release still reads.
+    fills = {one.name: typed(one.type, fill) for one in fields if one.is_required for fill in one.fill}
     inner = {one.name: _with_fills(one.type, members[one.name], scope) for one in fields if one.name in members}
     # A value that the function has given takes precedence over a fill.
     return {**fills, **members, **inner}
