@@ -13,8 +13,8 @@ from typing import Any, Final, NamedTuple, Protocol
 from pytikv.wire.errors import RpcError
 from pytikv.wire.progress import Leeway
 
-_LEAST_SHARE: Final = 8
-"""A batch needs one in so many of the queued commands. Among scattered keys, a chance pair costs more than it saves."""
+_LONG_QUEUE: Final = 24
+"""Among so many commands, a mere pair has met by chance, and joining it costs more than it saves."""
 
 
 class Batch(NamedTuple):
@@ -113,7 +113,7 @@ def share(stream: Commands, partners: Mapping[bytes, Partners]) -> None:
     """Replace the queued commands by batches where possible. `partners` has the ids of those that may share."""
     queued, pending = stream.queued, stream.pending
     groups = grouped(queued, partners)
-    least = max(2, len(queued) // _LEAST_SHARE)
+    least = 2 if len(queued) < _LONG_QUEUE else 3
     if max(map(len, groups), default=0) < least:
         return
     stream.queued = {}

@@ -228,10 +228,9 @@ class RemoteView:
         return await self._hand_over(rpc, to, body, read, extra, self._call(now, failed))
 
     def _common_context(self, region: CachedRegion, extra: Extra) -> bytes:
-        """Return the context that a request would have without the deadline and the trace of its call."""
-        whose = current_context()
-        fields = extra.fields if whose is None else whose.untraced_fields + extra.fields
-        return self._contexts.kept(region.meta, region.leader, fields)
+        """Return bytes that are equal for requests whose contexts differ only in their deadlines and traces."""
+        usual, whose = self._contexts.kept(region.meta, region.leader, extra.fields), current_context()
+        return usual if whose is None else usual + whose.untraced_fields
 
     async def _send_scan(self, rpc: Rpc, region: CachedRegion, body: bytes, extra: Extra = NO_EXTRA) -> bytes | Call:
         """Like `_send` for a scan, which may outlast `rpc_timeout` as long as its store leads the region."""
