@@ -1,5 +1,6 @@
 """The application of one seed, wherever it runs: its first rows, its clients, and the verdict."""
 
+import annotationlib
 import collections
 import contextlib
 import dataclasses
@@ -69,7 +70,7 @@ def draw_class(draw: Draw) -> str:
 
 def _draw_common_fields(draw: Draw) -> dict[str, str]:
     """Return the types of the fields that the classes of all releases have."""
-    fields = dict(PlainRow.__annotations__)
+    fields = annotationlib.get_annotations(PlainRow, format=annotationlib.Format.STRING)
     if draw.has("UNSET", 0):
         fields["hint"] = "int | msgspec.UnsetType | None = UNSET"
     # Without a dict and `Any`, a renamed field is replaced in the text of the JSON.

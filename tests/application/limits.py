@@ -164,6 +164,9 @@ FIXED: dict[str, dict[str, str]] = {
         "client.txn": "_ROOM CHANGE_BYTES _ENTRY_BYTES PAIR_BYTES _PD_STREAMS",
         "model.queries": "_MEMORY",
     },
+    "it needs dozens of tasks on one client, as in tests/simulation/sharing": {
+        "client.txn.writes.shared_commits": "MAX_MEMBERS _PAUSE_FACTOR",
+    },
     "it is the size of a cache of the standard library": {"client.txn": "_CACHE_SIZE _CACHED_CONTEXTS"},
     "it is the default of an argument, which the workload draws": {
         "model.batch": "_CONCURRENCY",

@@ -123,6 +123,8 @@ class Scripted(RoutedFake):
         self.oracle_calls += 1
         return Timestamp(self.now_ts())
 
+    read_timestamp = timestamp
+
     async def low_resolution_timestamp(self, max_age_s: float, deadline: float) -> Timestamp:
         return Timestamp(self.now_ts())
 

@@ -171,6 +171,8 @@ class Node(RoutedFake):
         found: Timestamp = await self._step("timestamp", None, self.call(deadline), take)
         return found
 
+    read_timestamp = timestamp
+
     async def low_resolution_timestamp(self, max_age_s: float, deadline: float) -> Timestamp:
         return self.store.now_ts()
 

@@ -75,7 +75,7 @@ def _with_fills(type_: Type, value: Any, scope: Scope) -> Any:
     if len(arms) != 1:
         return value
     arm = arms[0]
-    if kind_of(arm) == "record":
+    if kind_of(arm) == "record" and isinstance(value, dict):
         return _record_with_fills(scope[arm["$ref"]] if "$ref" in arm else arm, value, scope)
 
     # A container has no fills of its own, but its elements may be records.
