@@ -76,7 +76,8 @@ class Running:
         return Page(text)
 
     async def raw(self) -> Any:
-        return await pytikv.AsyncRawClient.connect(self.server.url)
+        # The tests count the server's commands, so each call must send its own.
+        return await pytikv.AsyncRawClient.connect(self.server.url, share_requests=False)
 
     async def txn(self) -> Any:
         return await pytikv.AsyncTransactionClient.connect(self.server.url)

@@ -115,6 +115,7 @@ class WritePipeline:
             await pipeline._read(write, phases, pending)
         if not write.rows:
             return []
+
         # So far, the phases were those of the last write. From here on, they are those of this transaction's plan.
         write.write_plan = catalog.known_write_plan(txn) or await catalog.write_plan(txn)
         expected, phases = phases, pipeline._phases_for(write.write_plan)
@@ -133,20 +134,7 @@ class WritePipeline:
             if phases.reads or write.kind == INSERT or write.options.reads_groups:
                 await pipeline._read(write, phases, pending)
 
-        # The hooks first make the new rows final. Only then do they know what else they must read to decide.
-        try:
-            new_rows = revise(write, phases.revise)
-            for read_more in phases.read_more:
-                await read_more(write, pending)
-            pending.writes |= decide(write, phases.decide)
-        except (RowExists, UniqueViolation) as error:
-            # If the other row is newer than the transaction, a retry would see it, and might act differently.
-            error.retryable = await _is_newer(txn, write, error)
-            raise
-        # Cascades come after the decision, so that they see this write's changes in `pending`.
-        pending.decided.append(write)
-        for follow in phases.follow:
-            await follow(write, pending)
+        new_rows = await _run_hooks(txn, write, phases, pending)
         # Only the outermost write applies the changes, so that a refusal in a cascade leaves none of them.
         if within is None:
             await pending.apply()
@@ -291,6 +279,25 @@ def _trial_of_put(txn: AsyncTransaction, write: Write[Any], writer: Any) -> Writ
             record = writer.ids.filled(record, writer.ids.blocks.first)
         trial.rows.append(trial.encoded(record))
     return trial
+
+
+async def _run_hooks[R](txn: AsyncTransaction, write: Write[R], phases: Phases, pending: Pending) -> list[NewRow[R]]:
+    """Let the hooks decide what `write` changes, and return its new rows."""
+    # The hooks first make the new rows final. Only then do they know what else they must read to decide.
+    try:
+        new_rows = revise(write, phases.revise)
+        for read_more in phases.read_more:
+            await read_more(write, pending)
+        pending.writes |= decide(write, phases.decide)
+    except (RowExists, UniqueViolation) as error:
+        # If the other row is newer than the transaction, a retry would see it, and might act differently.
+        error.retryable = await _is_newer(txn, write, error)
+        raise
+    # Cascades come after the decision, so that they see this write's changes in `pending`.
+    pending.decided.append(write)
+    for follow in phases.follow:
+        await follow(write, pending)
+    return new_rows
 
 
 async def _encode(write: Write[Any], phases: Phases, pending: Pending) -> None:
