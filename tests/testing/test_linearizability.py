@@ -303,7 +303,9 @@ def brute_force(operations: list[Operation]) -> bool:
                 continue
             done, after = apply(o.kind, o.expected, o.value, state)
             if o.status is Status.OK:
-                if o.kind not in (Kind.PUT, Kind.DELETE) and o.read != state:
+                # A refused `add` does not return the existing value.
+                is_refused_add = o.kind is Kind.PUT_IF_ABSENT and not o.swapped and o.read is None
+                if o.kind not in (Kind.PUT, Kind.DELETE) and not is_refused_add and o.read != state:
                     continue
                 if o.kind in (Kind.CAS, Kind.PUT_IF_ABSENT) and o.swapped != done:
                     continue
