@@ -332,6 +332,16 @@ def test_agrees_with_brute_force(operations: list[Operation], seed: int) -> None
     assert check_key(operations).verdict is expected
 
 
+def test_a_lost_delete_may_have_made_way_for_a_lost_add() -> None:
+    operations = [
+        Operation(0, Kind.PUT, K, 1, b"old", returned=2, status=Status.OK),
+        Operation(1, Kind.DELETE, K, 3),
+        Operation(2, Kind.PUT_IF_ABSENT, K, 4, b"new"),
+        Operation(0, Kind.GET, K, 5, read=b"new", returned=6, status=Status.OK),
+    ]
+    assert check_key(operations).verdict is Verdict.LINEARIZABLE
+
+
 @pytest.mark.long
 def test_long_history_is_checked_quickly() -> None:
     operations = real_run(seed=7, length=4000, processes=8, small_values=False)

@@ -117,7 +117,7 @@ def check_key(
 
 def _relevant(operations: list[Operation]) -> list[Operation]:
     """Omit what cannot affect the result: failed operations, reads without a response, writes that nobody saw."""
-    seen = {op.expected for op in operations if op.kind is Kind.CAS}
+    seen = {op.expected for op in operations if op.kind in (Kind.CAS, Kind.PUT_IF_ABSENT)}
     seen |= {op.read for op in operations if op.status is Status.OK and op.kind not in (Kind.PUT, Kind.DELETE)}
     may_see_any = any(map(_saw_some_value, operations))
 
