@@ -18,7 +18,7 @@ from pytikv.codec.tuples import encode
 
 @pytest.fixture(scope="module")
 def shared():
-    subprocess.run([sys.executable, "-c", "import time\\\\nwhile time.process_time() < 0.4: pass"])
+    subprocess.run([sys.executable, "-c", "import time\\nwhile time.process_time() < 0.4: pass"], check=True)
 
 @pytest.mark.parametrize("value", [1, 1, "text"], ids=["first", "again", "other"])
 def test_encodes(shared, value):
@@ -101,5 +101,5 @@ def test_each_case_is_recorded_with_its_own_branches_and_cost(tmp_path):
     assert set(other.branches) - set(first.branches)
     assert slow.seconds >= 0.3
     (shared,) = [name for name in other.needs if "shared" in name]
-    assert preparations[shared] >= 0.1
+    assert preparations[shared] >= 0.35
     assert shared not in slow.needs
