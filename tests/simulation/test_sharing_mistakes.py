@@ -1,7 +1,6 @@
 """The simulation of shared requests finds mistakes that are planted in the client."""
 
 import dataclasses
-import math
 
 import pytest
 
@@ -120,18 +119,16 @@ def test_shared_read_that_takes_a_locked_key_for_missing(monkeypatch):
 
 
 def test_shared_read_at_an_earlier_timestamp(monkeypatch):
-    honest, earlier = TsoClient.low_resolution, {}
+    honest, earlier = TsoClient.get_shared, {}
 
-    async def lagging(self, max_age_s, deadline):
-        ts = await honest(self, max_age_s, deadline)
-        if max_age_s != math.inf:
-            return ts
+    async def lagging(self, deadline):
+        ts = await honest(self, deadline)
         seen = earlier.setdefault(self, [ts, ts])
         if ts != seen[1]:
             seen[:] = seen[1], ts
         return seen[0]
 
-    monkeypatch.setattr(TsoClient, "low_resolution", lagging)
+    monkeypatch.setattr(TsoClient, "get_shared", lagging)
     assert "none of these can come next" in first_problems(0, "keys")
 
 
