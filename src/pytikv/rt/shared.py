@@ -296,7 +296,7 @@ class Combiner[Item, Result]:
             raise
 
     def close(self) -> None:
-        """Stop the timer, which otherwise stays armed after the last wait. Present callers keep their deadlines."""
+        """Cancel the deadline timer now, or when the last waiting caller has left, so that it does not stay armed."""
         self._is_closed = True
         if self._leader is None:
             self._timer.cancel()

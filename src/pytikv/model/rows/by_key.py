@@ -229,7 +229,7 @@ class Rows[R]:
                 await bindings.renew_beside(txn, read_ahead(txn, places))
             rows = await bindings.on(txn)
 
-        if rows._former_keys is None:  # noqa: SIM108 (the rare case has its reason)
+        if rows._former_keys is None:  # noqa: SIM108 (the second branch has a comment)
             encoded = rows.layout.encoded(key)
         else:
             # The row may be stored under its former key, which only a read can tell; see `former_keys`.

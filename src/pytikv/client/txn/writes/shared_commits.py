@@ -4,7 +4,7 @@ A *group* is the commits for one region that arrive in the same turn of the even
 disjoint keys. Each *member* has passed its own checks and conditions before it joins. The group is one transaction
 under the oldest id, so its prewrite finds every conflict that a member's own prewrite would find.
 
-A group never waits for a connection, in a queue or for a lock. What follows depends on its first attempt:
+A group never waits for a connection, in a queue or for a lock. It sends its prewrite only once:
 
     committed                 all members are committed
     refused, or not sent      nothing is left in the store, so each member goes on alone, and gets its own error
@@ -27,7 +27,7 @@ from pytikv.calls.outcome import uncounted
 from pytikv.client.connections.rpcs import KV_PREWRITE
 from pytikv.client.regions.errors import may_have_applied
 from pytikv.client.requests.call import FailedAttempt, response_in
-from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.backend.interface import TxnBackend, shared_service
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.writes.committer import Committer, undetermined
@@ -55,7 +55,7 @@ from pytikv.types import Timestamp
 from pytikv.wire.errors import Status
 
 MAX_MEMBERS: Final = 32
-"""With more calls there are several groups, so that the store works on one while the client prepares the next."""
+"""Limits how many calls one refused or lost request can delay."""
 _PAUSE_FACTOR: Final = 8
 """After a refusal, so many commits go alone for each member. So at most one call in nine loses a round trip."""
 _ROLLED_BACK: Final = "the request that this write shared with others was rolled back: retry the write"
@@ -230,14 +230,18 @@ class SharedCommits:
     @classmethod
     def of(cls, backend: TxnBackend) -> SharedCommits:
         """Return the instance that all views of this connection share."""
-        return backend.shared.get(cls) or backend.shared.setdefault(cls, cls())
+        return backend.shared.get(cls) or shared_service(backend, cls, lambda _: cls())
 
     def pause(self, count: float) -> None:
         """Let at least the next `count` commits go alone."""
         self._pause = max(self._pause, count)
 
     def close(self) -> None:
-        """Start no more groups, because a task that is cancelled before its first step would never release them."""
+        """Let all further commits go alone.
+
+        The client's close could cancel a new group's task before it has run. The members would then wait until their
+        deadlines.
+        """
         self.pause(math.inf)
 
     async def commit(
@@ -245,7 +249,8 @@ class SharedCommits:
     ) -> None:
         """Commit `member` with the others that have the same `key`. Raises TransactionAborted, CommitUndetermined.
 
-        However this call ends, `member.group` then has the outcome. If it is None, the member may commit alone.
+        The outcome is in `member.group`, even after an exception. If `member.group` is None, no shared request has
+        applied the member's writes or ever will, and the caller may commit them alone.
         """
         if self._pause:
             self._pause -= 1

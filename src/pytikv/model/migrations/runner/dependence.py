@@ -40,7 +40,7 @@ def blockers(folder: Folder, state: State, due: Sequence[Task], opening: Collect
 
     # First find the dependencies that no schema shows.
     for task in waiting:
-        if task.step is None or task.is_data or task.deleted_data:  # noqa: SIM108 (each case has its reason)
+        if task.step is None or task.is_data or task.deleted_data:  # noqa: SIM108 (each branch has a comment)
             # Any later step may depend on the end of an adoption, on a data migration or on a destructive step.
             candidates = due
         else:
