@@ -146,6 +146,36 @@ def test_no_lock_is_left_when_an_asyncio_client_closes(server: Server, kind: str
     assert not server.locks
 
 
+@pytest.mark.parametrize("failure", [pytikv.WriteConflict, asyncio.CancelledError])
+def test_a_call_that_fails_while_its_client_closes_removes_its_locks(server, db, failure):
+    is_cancelled = failure is asyncio.CancelledError
+
+    async def lock_or_write(client, is_sending):
+        async with client.begin(pessimistic=is_cancelled) as txn:
+            await txn.get(b"a")
+            if is_cancelled:
+                is_sending.set()
+                await txn.get_for_update(b"a")
+            for key in KEYS:
+                await txn.put(key, b"late")
+            db.put(b"z", b"first")
+            is_sending.set()
+
+    async def main():
+        async with await pytikv.connect_async(server.url) as client:
+            await client.snapshot(await client.current_timestamp()).batch_get(KEYS)
+            is_sending = asyncio.Event()
+            task = asyncio.create_task(lock_or_write(client, is_sending))
+            await is_sending.wait()
+            if is_cancelled:
+                task.cancel()
+        with pytest.raises(failure):
+            await task
+
+    asyncio.run(main())
+    assert not server.locks
+
+
 @pytest.mark.long
 def test_many_keys_are_left_to_the_background(server: Server, db: pytikv.TransactionClient) -> None:
     sent = replace_post(db)

@@ -80,9 +80,9 @@ class Background:
         return cls(rt, config.background_worker_size, max(1, config.max_connections // 4) if has_leases else None)
 
     async def submit(self, work: Work, name: str) -> None:
-        """Run `work()` in the background, or right here if there are too many jobs. `name` is for the log.
+        """Run `work()` in the background, or right here if there are too many jobs or `close` was called.
 
-        After `close`, the job is dropped. Raises ClientClosed if the runtime of a blocking client is closed first.
+        `name` is for the log. Raises ClientClosed if the runtime of a blocking client is closed first.
         """
         job = self.job(work, name)
         if not self.start(job):
@@ -93,11 +93,13 @@ class Background:
         return behind(self._rt.now, _PHASES.get(name, "cleanup"), on_behalf(work)), name
 
     def start(self, job: Job) -> bool:
-        """Run a job in the background, or return False if there are too many jobs. Raises ClientClosed."""
-        # A call can end after its client's close, and nothing would then stop its job.
+        """Run a job in the background. Return False if there are too many jobs, or after `close`.
+
+        Raises ClientClosed.
+        """
+        # A call can end after its client's close, and nothing would then stop a new task.
         if self.is_closed:
-            logger.info("background work was dropped, because the client is closed (%s)", job[1])
-            return True
+            return False
         begins = False
         try:
             with self._lock:
@@ -167,7 +169,7 @@ class Background:
             idle.set_result(None)
 
     async def close(self, deadline: float) -> None:
-        """`drain`, and drop all later jobs, which would find no connection."""
+        """`drain`, and leave later jobs to their callers, whose connections stay open for a few more seconds."""
         try:
             await self.drain(deadline)
         finally:
