@@ -12,7 +12,6 @@ closure or default values, the retry is refused if it shows that it has lost ite
 Here, "iterator" includes each iterable that is no collection, because it may wrap an iterator, as a progress bar does.
 """
 
-import annotationlib
 import functools
 import inspect
 import logging
@@ -25,6 +24,7 @@ from pytikv._support.interrupts import pass_interrupt
 from pytikv.calls.blocks import current_block, surrounding_transactions
 from pytikv.calls.iterator_positions import has_stream, is_finished_generator, may_be_source, watcher_of
 from pytikv.errors import InvalidArgument
+from pytikv.introspection.functions import used_defaults
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -191,7 +191,8 @@ def _values_kept_by(fn: FunctionType, argument_count: int, keywords: Collection[
     """Return the values in a function's closure, and the default values that its call uses."""
     values: list[object] = []
     if fn.__defaults__ or fn.__kwdefaults__:
-        values += _used_defaults(fn, argument_count, keywords)
+        # The first parameter gets the transaction.
+        values += used_defaults(fn, 1 + argument_count, keywords)
     for cell in fn.__closure__ or ():
         try:
             values.append(cell.cell_contents)
@@ -199,21 +200,6 @@ def _values_kept_by(fn: FunctionType, argument_count: int, keywords: Collection[
             # The variable has no value yet.
             pass_interrupt()
     return values
-
-
-def _used_defaults(fn: FunctionType, argument_count: int, keywords: Collection[str]) -> list[object]:
-    """Return the defaults of the parameters that a call omits. Return [] if no default can be a file or iterator."""
-    defaults = [*(fn.__defaults__ or ()), *(fn.__kwdefaults__ or {}).values()]
-    # `inspect.signature` is slow, and few functions have a file or an iterator as a default.
-    if not any(may_be_source(type(value)) for value in defaults):
-        return []
-    signature = inspect.signature(fn, follow_wrapped=False, annotation_format=annotationlib.Format.STRING)
-    # The first parameter gets the transaction.
-    return [
-        one.default
-        for at, one in enumerate(signature.parameters.values())
-        if one.name not in keywords and (one.kind is one.KEYWORD_ONLY or at > argument_count)
-    ]
 
 
 def take_all[T](values: Iterable[T]) -> list[T]:

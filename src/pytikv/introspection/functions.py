@@ -2,6 +2,7 @@
 
 import sys
 import types
+from collections.abc import Collection
 from typing import Any, Final
 
 _LIBRARIES: Final = frozenset(
@@ -20,6 +21,16 @@ def is_library(value: Any) -> bool:
         # `make_dataclass` and `exec` leave the name of one of Python's modules in a class of the program.
         return getattr(sys.modules.get(value.__module__), value.__name__, None) is value
     return True
+
+
+def used_defaults(function: types.FunctionType, argument_count: int, keywords: Collection[str]) -> list[object]:
+    """Return the default values that a call with so many positional arguments and these keywords uses."""
+    # `inspect.signature` would evaluate the annotations, which is slow and may fail.
+    code = function.__code__
+    omitted = code.co_varnames[argument_count : code.co_argcount]
+    defaults = dict(zip(reversed(omitted), reversed(function.__defaults__ or ()), strict=False))
+    defaults |= function.__kwdefaults__ or {}
+    return [value for name, value in defaults.items() if name not in keywords]
 
 
 def _package(value: Any) -> str:

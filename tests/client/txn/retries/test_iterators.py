@@ -985,6 +985,18 @@ def test_a_default_that_a_keyword_of_a_partial_replaces_does_not_count(places):
     play(script, places["embedded"], "blocking")
 
 
+def test_the_annotations_of_a_function_are_never_evaluated(places):
+    ids = itertools.count()
+
+    def number(txn, step: typing.Annotated[int, f"at most {1 / 0}"], ids=ids):
+        return next(ids) + step
+
+    async def script(program):
+        assert program.db.run(number, 3) == 3
+
+    play(script, places["embedded"], "blocking")
+
+
 def test_the_refusal_of_a_file_says_where_to_open_it(places):
     async def script(program):
         with pytest.raises(pytikv.InvalidArgument, match="open the file inside the function"):
