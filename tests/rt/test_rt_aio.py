@@ -7,9 +7,32 @@ import socket
 from collections.abc import Callable
 from typing import Any
 
+import anyio
 import pytest
 
 from pytikv.rt.aio import AioRuntime, AioTransport
+
+
+@pytest.mark.parametrize("turns_before", range(4))
+def test_gather_ends_although_it_is_cancelled_in_every_turn(turns_before):
+    """A cancel scope of anyio, and so of Starlette, repeats its cancellation until the task has left the scope."""
+
+    async def gather(scope):
+        rt = AioRuntime()
+        with scope:
+            for _ in range(turns_before):
+                await asyncio.sleep(0)
+            await rt.gather(rt.sleep(60), rt.sleep(60))
+
+    async def main():
+        scope = anyio.CancelScope()
+        task = asyncio.create_task(gather(scope))
+        await asyncio.sleep(0)
+        scope.cancel()
+        await task
+        return scope.cancelled_caught
+
+    assert asyncio.run(main())
 
 
 def test_a_failure_in_the_turn_of_a_cancellation_is_reported() -> None:

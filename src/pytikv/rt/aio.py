@@ -273,12 +273,12 @@ class AioRuntime(WithoutLeases):
 
     async def _cancel_rest(self, tasks: list[asyncio.Task[Any]], outer: BaseException | None) -> BaseException | None:
         """Cancel the unfinished tasks and wait for them. Another cancellation meanwhile is passed on to them."""
-        left = {task for task in tasks if not task.done()}
-        while left:
+        # A cancel scope of anyio interrupts every wait, even one for tasks that have ended.
+        while left := [task for task in tasks if not task.done()]:
             for task in left:
                 task.cancel()
             try:
-                _, left = await asyncio.wait(left)
+                await asyncio.wait(left)
             except asyncio.CancelledError as error:
                 outer = outer or error.with_traceback(None)
         return outer
