@@ -198,7 +198,7 @@ class AsyncBase[BackendT: Backend]:
         if self.is_owner and self._connection.inheritance is None:
             self._connection.rt.check_loop()
             backend = self._connection.backend
-            await self._connection.close(self._finish)
+            await self._connection.close(self._finish, self._refuse_work)
             if backend is not None:
                 report_unsent(self._connection.unsent_batches, strict=backend.config.strict)
         else:
@@ -229,6 +229,9 @@ class AsyncBase[BackendT: Backend]:
 
     async def _finish(self, backend: Any) -> None:
         """End the background work within `timeout`. No new calls begin any more."""
+
+    def _refuse_work(self, backend: Any) -> None:
+        """Let calls that are still running start no background work. The connections are closed."""
 
     async def __aenter__(self) -> Self:
         return self

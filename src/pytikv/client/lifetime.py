@@ -206,8 +206,8 @@ class Connection:
 
             (slow_log.hold if is_held else slow_log.release)(self)
 
-    async def close(self, finish: Callable[[Backend], Awaitable[None]]) -> None:
-        """Close all clients, run `finish`, and close the connection. May be called again."""
+    async def close(self, finish: Callable[[Backend], Awaitable[None]], refuse_work: Callable[[Backend], None]) -> None:
+        """Close all clients, run `finish`, close the connection, and run `refuse_work`. May be called again."""
         backend = self._take(CLOSED)
         if backend is not None:
             state.changed()
@@ -220,6 +220,7 @@ class Connection:
                 finally:
                     await backend.close()
             finally:
+                refuse_work(backend)
                 if self.close_runtime is not None:
                     await self.close_runtime()
 

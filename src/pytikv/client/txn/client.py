@@ -89,7 +89,10 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
             scheduler.close()
         engine.SharedCommits.of(backend).close()
         engine.Heartbeats.of(backend).close()
-        await engine.Background.of(backend).close(backend.rt.now() + backend.config.timeout)
+        await engine.Background.of(backend).drain(backend.rt.now() + backend.config.timeout)
+
+    def _refuse_work(self, backend: TxnBackend) -> None:
+        engine.Background.of(backend).close()
 
     def with_options(
         self,

@@ -5,6 +5,7 @@ import contextlib
 from collections.abc import Iterator
 from typing import Any
 
+import anyio
 import pytest
 
 import pytikv
@@ -146,33 +147,46 @@ def test_no_lock_is_left_when_an_asyncio_client_closes(server: Server, kind: str
     assert not server.locks
 
 
-@pytest.mark.parametrize("failure", [pytikv.WriteConflict, asyncio.CancelledError])
-def test_a_call_that_fails_while_its_client_closes_removes_its_locks(server, db, failure):
-    is_cancelled = failure is asyncio.CancelledError
-
-    async def lock_or_write(client, is_sending):
-        async with client.begin(pessimistic=is_cancelled) as txn:
-            await txn.get(b"a")
-            if is_cancelled:
-                is_sending.set()
-                await txn.get_for_update(b"a")
-            for key in KEYS:
-                await txn.put(key, b"late")
+def test_a_commit_that_fails_while_its_client_closes_removes_its_locks(server, db):
+    async def commit(client, is_committing):
+        async with client.begin() as txn:
+            await txn.batch_get(KEYS)
+            await txn.batch_put(dict.fromkeys(KEYS, b"late"))
             db.put(b"z", b"first")
-            is_sending.set()
+            is_committing.set()
 
     async def main():
         async with await pytikv.connect_async(server.url) as client:
-            await client.snapshot(await client.current_timestamp()).batch_get(KEYS)
-            is_sending = asyncio.Event()
-            task = asyncio.create_task(lock_or_write(client, is_sending))
-            await is_sending.wait()
-            if is_cancelled:
-                task.cancel()
-        with pytest.raises(failure):
+            is_committing = asyncio.Event()
+            task = asyncio.create_task(commit(client, is_committing))
+            await is_committing.wait()
+        with pytest.raises(pytikv.WriteConflict):
             await task
 
     asyncio.run(main())
+    assert not server.locks
+
+
+@pytest.mark.parametrize("by_anyio", [False, True])
+def test_a_transaction_that_is_cancelled_while_its_client_closes_releases_its_locks(server, by_anyio):
+    async def lock(client, scope, is_locking):
+        with scope:
+            async with client.begin(pessimistic=True) as txn:
+                await txn.batch_get(KEYS)
+                await txn.get_for_update(b"a")
+                is_locking.set()
+                await txn.get_for_update(b"z")
+
+    async def main():
+        async with await pytikv.connect_async(server.url) as client:
+            scope, is_locking = anyio.CancelScope(), asyncio.Event()
+            task = asyncio.create_task(lock(client, scope, is_locking))
+            await is_locking.wait()
+            (scope if by_anyio else task).cancel()
+        await asyncio.wait([task])
+        return task.cancelled() or scope.cancelled_caught
+
+    assert asyncio.run(main())
     assert not server.locks
 
 

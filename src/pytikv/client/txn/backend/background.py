@@ -80,9 +80,9 @@ class Background:
         return cls(rt, config.background_worker_size, max(1, config.max_connections // 4) if has_leases else None)
 
     async def submit(self, work: Work, name: str) -> None:
-        """Run `work()` in the background, or right here if there are too many jobs or `close` was called.
+        """Run `work()` in the background, or right here if there are too many jobs. `name` is for the log.
 
-        `name` is for the log. Raises ClientClosed if the runtime of a blocking client is closed first.
+        After `close`, the job is dropped. Raises ClientClosed if the runtime of a blocking client is closed first.
         """
         job = self.job(work, name)
         if not self.start(job):
@@ -93,13 +93,11 @@ class Background:
         return behind(self._rt.now, _PHASES.get(name, "cleanup"), on_behalf(work)), name
 
     def start(self, job: Job) -> bool:
-        """Run a job in the background. Return False if there are too many jobs, or after `close`.
-
-        Raises ClientClosed.
-        """
-        # A call can end after its client's close, and nothing would then stop a new task.
+        """Run a job in the background, or return False if there are too many jobs. Raises ClientClosed."""
+        # A call can end after its client's close, and nothing would then stop its job.
         if self.is_closed:
-            return False
+            logger.info("background work was dropped, because the client is closed (%s)", job[1])
+            return True
         begins = False
         try:
             with self._lock:
@@ -168,12 +166,9 @@ class Background:
         if idle is not None:
             idle.set_result(None)
 
-    async def close(self, deadline: float) -> None:
-        """`drain`, and leave later jobs to their callers, whose connections stay open for a few more seconds."""
-        try:
-            await self.drain(deadline)
-        finally:
-            self.is_closed = True
+    def close(self) -> None:
+        """Drop all later jobs. Call this only when the connections are closed, because ending calls still need jobs."""
+        self.is_closed = True
 
     async def drain(self, deadline: float) -> bool:
         """Like `wait_until_idle`, for a client that closes. Logs a warning if jobs are left."""
