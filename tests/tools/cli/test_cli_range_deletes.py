@@ -73,15 +73,18 @@ def test_keys_that_others_insert_meanwhile_make_no_step_fail(url, monkeypatch):
 
 
 def test_a_failure_half_way_says_so(url, monkeypatch):
-    calls = iter(range(1))
+    deleted = []
 
-    def fail_second(txn, *limits):
-        if next(calls, None) is None:
+    # Real TiKV keeps the regions of earlier tests, so some steps find no keys.
+    async def fail_after_some_keys(txn, *limits):
+        keys = await delete_first(txn, *limits)
+        if keys and deleted:
             raise pytikv.ServerError("too late")
-        return delete_first(txn, *limits)
+        deleted.extend(keys)
+        return keys
 
-    monkeypatch.setattr("pytikv.client.txn.admin.range_deletes.delete_first", fail_second)
-    done = run("txn", "delete-prefix", "--all", "--yes", "--url", url)
+    monkeypatch.setattr("pytikv.client.txn.admin.range_deletes.delete_first", fail_after_some_keys)
+    done = run("txn", "delete-prefix", "b", "--yes", "--url", url)
     assert (done.exit_code, done.stderr) == (
         4,
         "error: too late; at least 2 keys are deleted; run the command again for the rest\n",
