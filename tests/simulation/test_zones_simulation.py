@@ -49,6 +49,12 @@ def test_histories_are_correct_with_forwarded_and_diverted_requests(run, recorde
     assert min(steps["forward"], steps["slow"], steps["unreachable"]) >= 10, steps
 
 
+@pytest.mark.long
+def test_a_store_that_is_elected_again_does_not_execute_a_write_of_its_earlier_term():
+    outcome = run_zones_raw(282581103)
+    assert outcome.ok, outcome.describe()
+
+
 @pytest.mark.sim
 @pytest.mark.long
 def test_a_lost_forwarded_write_that_is_reported_as_not_applied_is_found(monkeypatch):

@@ -157,13 +157,15 @@ class Leaders:
     # --- beginning to serve -------------------------------------------------------------------------------------------
 
     async def serving(self, peer: Peer, deadline: float) -> Serving | None:
-        """Return the region's `Serving`, or None if this replica is not the leader. Raises TimeoutError.
+        """Return the region's `Serving`, or None unless this replica leads throughout the call. Raises TimeoutError.
 
         The `Serving` may execute the caller's request, because the leader had the lease at some time during this call.
         The lease may be over again: on a slow network, the confirmation takes longer than a lease lasts.
         """
         began = self._rt.now()
-        while peer.is_leader and not peer.is_closed:
+        term = peer.node.raft.term
+        # If this replica was elected again, the client may have repeated its write at another leader meanwhile.
+        while peer.is_leader and not peer.is_closed and peer.node.raft.term == term:
             serving = peer.serving
             if serving is not None and serving.lease_until > began:
                 return serving
