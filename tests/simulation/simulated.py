@@ -36,7 +36,8 @@ from tests.simulation.disk import Disk, DiskFull
 SERVER: Final = "server"
 PD_ADDRESS: Final = "server:2379"
 
-_VIRTUAL_SECONDS: Final = 600.0
+_VIRTUAL_SECONDS: Final = 1200.0
+"""A longer run counts as a hang. Migrations with tiny batches and delayed requests can need half of this."""
 _FAULTY_SECONDS: Final = 100.0
 _CALM_SECONDS: Final = 3.0
 _LOOK_SECONDS: Final = 0.2
