@@ -1,4 +1,4 @@
-"""A call ends in a cancel scope of anyio or Starlette, which repeats its cancellation at every `await`."""
+"""A call does not hang when anyio cancels it. Unlike asyncio, anyio cancels the task again at every `await`."""
 
 import asyncio
 import dataclasses
@@ -54,7 +54,7 @@ CALLS = {
 
 
 async def is_cancelled_after(turns, call):
-    """Cancel a call after some turns of the event loop. Return False if it has ended by then."""
+    """Start `call`, and cancel it after `turns` iterations of the event loop. Return False if it finished first."""
     scope = anyio.CancelScope()
 
     async def in_scope():

@@ -15,7 +15,7 @@ from pytikv.rt.aio import AioRuntime, AioTransport
 
 @pytest.mark.parametrize("turns_before", range(4))
 def test_gather_ends_although_it_is_cancelled_in_every_turn(turns_before):
-    """A cancel scope of anyio, and so of Starlette, repeats its cancellation until the task has left the scope."""
+    """anyio, which Starlette uses, cancels a task again and again until the task leaves its cancel scope."""
 
     async def gather(scope):
         rt = AioRuntime()

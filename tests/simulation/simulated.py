@@ -37,7 +37,7 @@ SERVER: Final = "server"
 PD_ADDRESS: Final = "server:2379"
 
 _VIRTUAL_SECONDS: Final = 1200.0
-"""A longer run counts as a hang. Migrations with tiny batches and delayed requests can need half of this."""
+"""A simulation that takes more virtual time than this fails as hung. A slow run of migrations takes about 600 s."""
 _FAULTY_SECONDS: Final = 100.0
 _CALM_SECONDS: Final = 3.0
 _LOOK_SECONDS: Final = 0.2

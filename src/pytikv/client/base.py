@@ -231,7 +231,7 @@ class AsyncBase[BackendT: Backend]:
         """End the background work within `timeout`. No new calls begin any more."""
 
     def _refuse_work(self, backend: Any) -> None:
-        """Let calls that are still running start no background work. The connections are closed."""
+        """Stop accepting background work from calls that are still running. Runs after the connections have closed."""
 
     async def __aenter__(self) -> Self:
         return self

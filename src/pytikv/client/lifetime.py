@@ -207,7 +207,11 @@ class Connection:
             (slow_log.hold if is_held else slow_log.release)(self)
 
     async def close(self, finish: Callable[[Backend], Awaitable[None]], refuse_work: Callable[[Backend], None]) -> None:
-        """Close all clients, run `finish`, close the connection, and run `refuse_work`. May be called again."""
+        """Close all clients and then the connection. A second call does nothing.
+
+        `finish` completes the background work while the connection is still open. `refuse_work` runs after the
+        connection has closed, so that a call that is still running cannot start more.
+        """
         backend = self._take(CLOSED)
         if backend is not None:
             state.changed()

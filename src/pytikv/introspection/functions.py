@@ -24,7 +24,10 @@ def is_library(value: Any) -> bool:
 
 
 def used_defaults(function: types.FunctionType, argument_count: int, keywords: Collection[str]) -> list[object]:
-    """Return the default values that a call with so many positional arguments and these keywords uses."""
+    """Return the default values of the parameters that a call omits.
+
+    The call passes `argument_count` arguments by position, and those in `keywords` by name.
+    """
     # `inspect.signature` would evaluate the annotations, which is slow and may fail.
     code = function.__code__
     omitted = code.co_varnames[argument_count : code.co_argcount]

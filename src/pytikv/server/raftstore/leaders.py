@@ -157,7 +157,9 @@ class Leaders:
     # --- beginning to serve -------------------------------------------------------------------------------------------
 
     async def serving(self, peer: Peer, deadline: float) -> Serving | None:
-        """Return the region's `Serving`, or None unless this replica leads throughout the call. Raises TimeoutError.
+        """Wait for the leader's lease, and return the region's `Serving`. Raises TimeoutError.
+
+        Return None if this replica is not the leader, or if its Raft term changes during the wait.
 
         The `Serving` may execute the caller's request, because the leader had the lease at some time during this call.
         The lease may be over again: on a slow network, the confirmation takes longer than a lease lasts.

@@ -167,7 +167,10 @@ class Background:
             idle.set_result(None)
 
     def close(self) -> None:
-        """Drop all later jobs. Call this only when the connections are closed, because ending calls still need jobs."""
+        """Discard every job that is submitted from now on.
+
+        Call this only after the connections have closed. Until then, a call that fails must be able to roll back.
+        """
         self.is_closed = True
 
     async def drain(self, deadline: float) -> bool:
