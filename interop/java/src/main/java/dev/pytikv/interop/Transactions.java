@@ -6,6 +6,7 @@ import java.util.Iterator;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.function.Supplier;
 import org.tikv.common.BytePairWrapper;
 import org.tikv.common.ByteWrapper;
 import org.tikv.common.TiSession;
@@ -29,6 +30,7 @@ final class Transactions {
   private static final long TTL_MS = 3_000;
   private static final int BACK_OFF_MS = 10_000;
   private static final int SHORT_BACK_OFF_MS = 500; // ends the client's retries of conflicts
+  private static final int READ_ATTEMPTS = 3;
 
   private final TiSession session;
   private final KVClient client;
@@ -69,19 +71,36 @@ final class Transactions {
   }
 
   /**
-   * After a split, a scan of client-java 3.3.5 looks its region up again but keeps its connection. If another store
-   * leads that region, each retry reaches the wrong store. Only a new scan connects to the right one.
+   * Reads, and starts again if the client keeps asking the wrong store.
+   *
+   * <p>A read of client-java 3.3.5 can look a region up again but keep its connection: a scan does so after a split, and
+   * the lock resolver after a change of leader. Each retry then reaches the wrong store, until the back-off is used up.
+   * Only a new read connects to the right one.
    */
-  private List<KvPair> scan(ByteString start, ByteString end, long ts) {
-    try {
-      return client.scan(start, end, ts);
-    } catch (RuntimeException failure) {
-      Throwable cause = Main.rootCause(failure);
-      if (cause instanceof RegionException refusal && refusal.getRegionErr().hasStoreNotMatch()) {
-        return client.scan(start, end, ts);
+  private static <T> T read(Supplier<T> call) {
+    for (int attempt = 1; ; attempt++) {
+      try {
+        return call.get();
+      } catch (RuntimeException failure) {
+        boolean isWrongStore =
+            Main.rootCause(failure) instanceof RegionException refusal && refusal.getRegionErr().hasStoreNotMatch();
+        if (!isWrongStore || attempt == READ_ATTEMPTS) {
+          throw failure;
+        }
       }
-      throw failure;
     }
+  }
+
+  private ByteString get(ByteString key, long ts) {
+    return read(() -> client.get(key, ts));
+  }
+
+  private List<KvPair> batchGet(List<ByteString> keys, long ts) {
+    return read(() -> client.batchGet(ConcreteBackOffer.newCustomBackOff(BACK_OFF_MS), keys, ts));
+  }
+
+  private List<KvPair> scan(ByteString start, ByteString end, long ts) {
+    return read(() -> client.scan(start, end, ts));
   }
 
   /** How far a transaction goes before its client dies. */
@@ -120,12 +139,10 @@ final class Transactions {
   private void expect(Map<ByteString, ByteString> pairs) throws Exception {
     long ts = now();
     for (Map.Entry<ByteString, ByteString> pair : pairs.entrySet()) {
-      Main.same("get " + pair.getKey().toStringUtf8(), client.get(pair.getKey(), ts), pair.getValue());
+      Main.same("get " + pair.getKey().toStringUtf8(), get(pair.getKey(), ts), pair.getValue());
     }
     List<ByteString> keys = new ArrayList<>(pairs.keySet());
-    Map<ByteString, ByteString> got = Main.asMap(
-        client.batchGet(ConcreteBackOffer.newCustomBackOff(BACK_OFF_MS), keys, ts));
-    Main.same("batch get", got, pairs);
+    Main.same("batch get", Main.asMap(batchGet(keys, ts)), pairs);
   }
 
   private Map<ByteString, ByteString> numbered(String stem, String value, int count) {
@@ -156,7 +173,7 @@ final class Transactions {
       expect(pair);
     }
     write(Map.of(key("point"), ByteString.EMPTY));
-    Main.same("after the delete", client.get(key("point"), now()), ByteString.EMPTY);
+    Main.same("after the delete", get(key("point"), now()), ByteString.EMPTY);
   }
 
   private void conflict() throws Exception {
@@ -213,7 +230,7 @@ final class Transactions {
       stamps.add(now());
     }
     for (int i = 0; i < 3; i++) {
-      Main.same("snapshot", client.get(key("snapshot"), stamps.get(i)), text("version %d", i));
+      Main.same("snapshot", get(key("snapshot"), stamps.get(i)), text("version %d", i));
     }
   }
 
