@@ -189,7 +189,7 @@ def _headline(results: Sequence[Result]) -> str:
     titles = ("pytikv's time ÷ that of client-go, with 64 calls in flight", "keys in one region", "keys in 100 regions")
     rows = [[title, f"{ratios[case]:.2f}", f"{ratios[case + _SCATTERED]:.2f}"] for case, title in _HEADLINES.items()]
     lone = [ratios[result.row.case] for result in results if not result.row.is_in_flight]
-    summary = f"Lone calls, batches and scans take {min(lone):.2f} to {max(lone):.2f} of client-go's time."
+    summary = f"With one call at a time, pytikv takes {min(lone):.2f} to {max(lone):.2f} of client-go's time."
     return f"{cells.table(titles, rows)}\n\n{summary}"
 
 
